@@ -10,6 +10,8 @@ import re
 from typing import Final
 
 _FULL_SIZES: Final = (
+    "admin/restore_model/test_stories.py::*[600]",
+    "admin/restore_model/test_stories.py::*real_nodes",  # CI has test_absent_provider.py
     "admin/test_first_year.py::*[ef-150]",
     "admin/test_operator_campaign.py::test_backups_recovery_and_payments_work_after_every",
     "admin/test_recover.py::test_node_recovers_from_disk_loss_under_load",

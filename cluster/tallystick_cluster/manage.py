@@ -284,7 +284,8 @@ def start_all(layout: ClusterLayout, timeout_s: float = 30.0) -> int:
 
     Raises the same errors as `wait_ready`.
     """
-    for node in layout.nodes:
+    # A node without a directory fails last, because its recovery needs the others to run.
+    for node in sorted(layout.nodes, key=lambda x: not layout.node_directory(x.raft_id).is_dir()):
         if process_of(layout, node.raft_id) is None:
             start_node(layout, node.raft_id)
     return wait_ready(layout, timeout_s)

@@ -48,10 +48,12 @@ from tallystick_cluster.manage import (
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.restore_terms import node_lists
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.backups.files import Backup
+from tallystick_node.backups.restore import is_restored
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import (
@@ -140,7 +142,7 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
 
 
 def sync_after_restore(layout: ClusterLayout, backup: Backup) -> None:
-    """Resets the cluster's own files to a backup's membership, once all members are restored.
+    """Resets the cluster's own files to a backup's membership, once all participants are restored.
 
     Nodes that joined after the backup are stopped, and their directories are renamed, because the
     ledger will assign their Raft IDs again.
@@ -149,12 +151,10 @@ def sync_after_restore(layout: ClusterLayout, backup: Backup) -> None:
         NodeError, OSError: A file cannot be read or written.
     """
     members = backup.contents.membership(backup.genesis).members
-    directories = {raft_id: layout.node_directory(raft_id) for raft_id in members}
-    decision = backup.storage.read(RESTORED_FILE)
-    if not all(
-        (each / RESTORED_FILE).exists() and (each / RESTORED_FILE).read_bytes() == decision
-        for each in directories.values()
-    ):
+    decisions = backup.restorations
+    absent = {raft_id for nodes in node_lists(decisions[-1]) for raft_id in nodes.absent}
+    directories = {each: layout.node_directory(each) for each in members if each not in absent}
+    if not all(is_restored(each, decisions) for each in directories.values()):
         return
     lost = [node.raft_id for node in layout.nodes if node.raft_id not in members]
     stop_nodes(layout, lost)
@@ -163,7 +163,9 @@ def sync_after_restore(layout: ClusterLayout, backup: Backup) -> None:
             each.rename(layout.directory / f"discarded-{time.time_ns()}-{each.name}")
     # The profile's cached members file may prove changes that the ledger has lost.
     (layout.directory / file_name(layout.ledger_id)).unlink(missing_ok=True)
-    _save(layout, replace(layout, nodes=tuple(map(_read_node_address, directories.values()))))
+    nodes = [node for node in layout.nodes if node.raft_id in absent and node.raft_id in members]
+    nodes += map(_read_node_address, directories.values())
+    _save(layout, replace(layout, nodes=tuple(sorted(nodes, key=lambda node: node.raft_id))))
 
 
 def sync_after_move(layout: ClusterLayout, raft_id: int) -> None:

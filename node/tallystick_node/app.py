@@ -71,7 +71,11 @@ from tallystick_node.peers.certificates import (
 from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.node_recovery import Operators
-from tallystick_node.peers.restore_epochs import check_replaced, check_restoration_signatures
+from tallystick_node.peers.restore_epochs import (
+    check_not_absent,
+    check_replaced,
+    check_restoration_signatures,
+)
 from tallystick_node.process_setup import processor_count
 from tallystick_node.reading.audit_log import TRAIL_FILE, AuditLog
 from tallystick_node.reading.history_pages import HistoryReads
@@ -154,13 +158,14 @@ class Node:
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
         check_replaced(self.config.directory)  # only now: it needs the store's lock
+        check_not_absent(identity, self.store.recovery)
         applied = await self._replay(on_open)
         self.membership = self._recovered_membership()
         self._warn_of_unknown_nodes()
         self.lost_nodes.membership = self.membership
         recovered, operators = self.kernel.status(), _operator_view(self.kernel)
         present = read_signatories(self.kernel, identity.genesis)
-        check_restoration_signatures(identity, present, recovered.next_sequence)
+        check_restoration_signatures(identity, present, self.membership, recovered.next_sequence)
         log.info("recovered", applied_index=applied, next_sequence=recovered.next_sequence)
         self.verifier = self._make_verifier()
         self.replica = Replica(
@@ -341,7 +346,11 @@ class Node:
             self.replica,
             self.reads,
             self.store.room,
-            last_backup=LastBackup(self.config.directory, self._machine.clock_ns),
+            last_backup=LastBackup(
+                self.config.directory,
+                self._machine.clock_ns,
+                lambda: read_signatories(self.kernel, self.identity.genesis).encode(b""),
+            ),
             membership=lambda: self.membership,
             metrics=self.metrics,
         )

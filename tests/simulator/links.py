@@ -57,7 +57,7 @@ class SimLinks:
         self._raft_id = identity.raft_id
         self._incarnation = identity.incarnation
         self._store = store
-        self._pins = Incarnations(store)
+        self._pins = Incarnations(store, identity.absent_peers)
         self.recoveries = RecoveryHandler(
             identity, membership, self._pins, witness, operators, lambda _: None
         )

@@ -1,7 +1,6 @@
 """`tallystick restore`: verifies a backup and rebuilds nodes from it."""
 
 import sys
-from collections.abc import Sequence
 from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Annotated, Final
@@ -20,30 +19,30 @@ from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_start import describe_trust
 from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
 from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.restore.damage import (
-    describe_damage,
-)
-from tallystick_admin.restore.decisions import (
-    Missing,
-)
+from tallystick_admin.restore import advice
+from tallystick_admin.restore.damage import describe_damage
 from tallystick_admin.restore.ledger import Callbacks, Outcome, Request, Verified, restore_ledger
-from tallystick_admin.restore.signatures import (
-    UPGRADE_FIRST,
-    describe_missing,
-    describe_signatories,
-    next_command,
+from tallystick_admin.restore.outlook import (
+    Lines,
+    describe_later_end,
+    describe_plan,
+    describe_replacement,
 )
+from tallystick_admin.restore.plan import Plan, Stage
 from tallystick_ledger.errors import LedgerError
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.missing_records import SignedTreeHead
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.peers.identity import DATABASE_DIRECTORY
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, RESTORED_FILE
 from tallystick_node.salvage.survey import Start
 
 _USED_DECISION: Final = (
     "This decision has restored the same node before. If that ledger has run, clients will not "
-    "notice this restore: move the new directories aside, and restore all nodes with --decide."
+    "notice this restore: move the new directories aside, and restore all nodes with --decide "
+    "--replace."
+)
+_LACKS_CHANGE: Final = (
+    "The backup's members file lacks membership change {}, which clients need to verify the nodes. "
+    "Back up again, or pass a newer file with --members."
 )
 
 _Location = Annotated[
@@ -72,6 +71,22 @@ _Decide = Annotated[
         "discard all later records.",
     ),
 ]
+_Absent = Annotated[
+    list[int] | None,
+    typer.Option(
+        min=1,
+        metavar="RAFT_ID",
+        help="Node that does not take part, because its keys are lost or it was never installed. "
+        "A majority of the voters must take part. Each signer names the same nodes. Repeatable.",
+    ),
+]
+_Replace = Annotated[
+    bool,
+    typer.Option(
+        "--replace",
+        help="With --decide, begin a new plan in place of one that differs or is already approved.",
+    ),
+]
 _Ended = Annotated[
     list[Path] | None,
     typer.Option(
@@ -82,8 +97,8 @@ _Ended = Annotated[
 _Members = Annotated[
     Path | None,
     typer.Option(
-        help="Members file from `tallystick members save`, for checking the --signed files. "
-        "Default: the one in the backup."
+        help="Members file from `tallystick members save`, for checking the --signed files and "
+        "the absent nodes. Default: the one in the backup."
     ),
 ]
 _Genesis = Annotated[
@@ -132,6 +147,8 @@ def restore(
     full: _Full = False,
     accept_loss: AcceptLoss = False,
     rehearse: _Rehearse = False,
+    absent: _Absent = None,
+    replace: _Replace = False,
 ) -> None:
     """Verify a backup and report missing records, or restore the ledger from it.
 
@@ -140,6 +157,10 @@ def restore(
     """
     if rehearse and ended:
         raise InvalidArgument("--ended retires nodes permanently, so it cannot be rehearsed.")
+    if absent and ended:
+        raise InvalidArgument("--ended needs every node, so no node can be --absent.")
+    if replace and not (decide or ended):
+        raise InvalidArgument("--replace begins a new plan, so it requires --decide.")
     if Path(directory, CONFIG_FILE).is_file() and Path(directory, DATABASE_DIRECTORY).is_dir():
         raise InvalidArgument(
             f"{directory} is a node's directory.",
@@ -155,6 +176,8 @@ def restore(
         request = Request(
             nodes=nodes or (),
             operator_key=key,
+            absent=frozenset(absent or ()),
+            replaces=frozenset(Stage if replace else ()),
             profile=options.profile,
             ended={NodeConfig.load(each).raft_id: each for each in ended or ()},
             signed=signed or (),
@@ -169,7 +192,7 @@ def restore(
             outcome = restore_ledger(open_storage(directory), request, report.callbacks)
     except (NodeError, LedgerError, OSError) as error:
         raise CommandFailed(f"{directory}: {error_text(error)}.") from error
-    report.print(outcome, is_rehearsal=rehearse)
+    report.print(request, outcome)
 
 
 class _Report:
@@ -183,22 +206,29 @@ class _Report:
         self.callbacks = Callbacks(
             progress=progress,
             on_verified=self._describe,
-            on_upgrade_needed=lambda: typer.echo(UPGRADE_FIRST, err=True),
+            on_upgrade_needed=lambda: typer.echo(advice.UPGRADE_FIRST, err=True),
             confirm=self._confirm_data_loss,
         )
 
     def _describe(self, verified: Verified) -> None:
         surveyed, kept = verified.surveyed, verified.kept_nodes
-        self._data, self._facts = data, facts = _describe_data_loss(surveyed.backup, verified.lost)
+        self._data, self._facts = data, facts = _describe_data_loss(verified)
         facts += [("warning", each) for each in verified.doubts]
         describe_damage(surveyed, data, facts)
         if surveyed.backup.contents.epoch is not None:
             describe_trust(surveyed.start, data, facts)
         valid = f"valid for {counted(len(kept), 'node')}: {', '.join(map(str, kept))}"
         facts.append(("saved keys", valid if kept else "not checked: pass them with --keep"))
-        describe_signatories(verified.decisions, verified.history, data, facts)
+        if verified.history.newest.number < (number := verified.plan.facts.membership.number):
+            facts.append(("warning", _LACKS_CHANGE.format(number)))
 
-    def _confirm_data_loss(self, verified: Verified) -> None:
+    def _with_plan(self, verified: Verified, plan: Plan) -> tuple[dict[str, object], Lines]:
+        data, facts = describe_plan(plan)
+        if plan.decision and (replaced := describe_replacement(verified.plan, plan)):
+            facts.append(("replaces", replaced))
+        return self._data | data, self._facts + facts
+
+    def _confirm_data_loss(self, verified: Verified, plan: Plan) -> None:
         """Asks the operator to confirm the data loss, unless `--yes` was given.
 
         Raises:
@@ -207,35 +237,36 @@ class _Report:
         """
         if self._is_sure:
             return
-        contents, lost = verified.surveyed.backup.contents, verified.lost
-        last = contents.next_sequence - 1
+        end, last = plan.facts.end, plan.facts.end.last_sequence
+        if not self._options.as_json:
+            for label, value in self._with_plan(verified, plan)[1]:
+                typer.echo(f"{label}  {for_terminal(value)}", err=True)
         if not self._can_ask:
             raise InvalidArgument(
                 f"Restoring would permanently discard everything after record {last:,}.",
                 advice="To confirm, add --yes.",
             )
-        for label, value in self._facts:
-            typer.echo(f"{label}  {for_terminal(value)}", err=True)
         known = ""
-        if lost:
-            known = f", {counted(lost[-1].size - contents.tree.size, 'envelope')} at least"
+        if plan.later_end:
+            known = f", {counted(plan.later_end.size - end.size, 'envelope')} at least"
         typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
-    def print(self, outcome: Outcome, *, is_rehearsal: bool) -> None:
-        data, facts = self._data, self._facts
-        if outcome.needs_upgrade is not None:
-            data["needs_upgrade"] = outcome.needs_upgrade
+    def print(self, request: Request, outcome: Outcome) -> None:
+        plan = outcome.plan
+        data, facts = self._with_plan(outcome.verified, plan)
+        if not request.is_check:
+            data["needs_upgrade"] = plan.needs_proof or plan.has_earlier_proof
         facts += [("attested", f"by node {each}") for each in outcome.attested_by]
-        summary = _describe_state(outcome.backup, outcome.missing)
+        summary = _describe_state(request, outcome)
         if created := outcome.created:
-            if outcome.backup.contents.epoch:
+            if outcome.verified.surveyed.backup.contents.epoch:
                 facts += [(f"node {x}", _describe_start(y)) for x, y in created.starts.items()]
             facts += [("warning", _USED_DECISION)] if created.is_repeated else []
             count = counted(len(created.starts), "node")
-            summary = f"Restored {count}. Start them once all nodes are restored."
+            summary = f"Restored {count}. {advice.next_step(plan)}"
             data["warnings"] = created.problems
             summary += f" But first: {' '.join(created.problems)}" if created.problems else ""
-        if is_rehearsal:
+        if request.is_rehearsal:
             facts.append(("rehearsal", "nothing was written to the backup"))
         self._options.report(data, summary, facts)
 
@@ -246,15 +277,12 @@ def _describe_start(epoch: int | None) -> str:
     return f"starts at the snapshot of epoch {epoch:,}" if epoch else "starts at the genesis"
 
 
-def _describe_data_loss(
-    found: Backup, lost: Sequence[SignedTreeHead]
-) -> tuple[dict[str, object], list[tuple[str, str]]]:
-    """Describes the backup, and the records that signed receipts or checkpoints prove are missing
-    from it.
-    """
+def _describe_data_loss(verified: Verified) -> tuple[dict[str, object], Lines]:
+    """Describes the backup, and the records that it lacks according to users or other signers."""
+    found, lost, later = verified.surveyed.backup, verified.lost, verified.plan.later_end
     data, facts = describe_backup(found)
     size, last = found.contents.tree.size, found.contents.next_sequence - 1
-    data["missing"] = [
+    data["missing"] = missing = [
         {"file": each.name, "envelopes": each.size - size, "sequence": each.sequence}
         for each in lost
     ]
@@ -264,16 +292,16 @@ def _describe_data_loss(
         else:
             after = f"{counted(each.size - size, 'envelope')} after record {last:,}"
             facts.append(("missing", f"{after}, according to {each.name}"))
-    if not lost:
+    if later and (noted := describe_later_end(verified.plan)):
+        envelopes, sequence = later.size - size, later.last_sequence
+        missing.append({"file": RESTORED_FILE, "envelopes": envelopes, "sequence": sequence})
+        facts.append(("missing", noted))
+    if not missing:
         facts.append(("missing", "nothing, according to the files provided"))
     return data, facts
 
 
-def _describe_state(found: Backup, missing: Missing | None) -> str:
-    if missing is None:
-        return f"{describe_extent(found)}. Nothing was restored."
-    if missing:
-        return f"{describe_missing(missing)}: `{next_command(found, missing)}`."
-    return (
-        f"Restore approved: the ledger continues after record {found.contents.next_sequence - 1:,}."
-    )
+def _describe_state(request: Request, outcome: Outcome) -> str:
+    if request.signs:
+        return advice.after_signing(outcome.verified.plan, outcome.plan)
+    return f"{describe_extent(outcome.verified.surveyed.backup)}. {advice.summary(outcome.plan)}"

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick_admin.restore.decisions import Decisions
+from tallystick_admin.restore.plan import End, Facts
 from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
@@ -41,9 +41,10 @@ def require_intact(surveyed: Survey) -> None:
         raise _damage_error(surveyed, damage)
 
 
-def require_signed_end(surveyed: Survey, decisions: Decisions) -> None:
+def require_signed_end(surveyed: Survey, facts: Facts) -> None:
     """Raises `CommandFailed` unless nodes, or an operator in office, have signed the log's end."""
-    if not surveyed.backup.contents.checkpoint and not decisions.has_signed_end:
+    is_decided = any(End.of(each) == facts.end and facts.signers(each) for each in facts.decisions)
+    if not surveyed.backup.contents.checkpoint and not is_decided:
         raise _damage_error(
             surveyed, ["neither nodes nor operators have signed the end of its log"]
         )

@@ -1,13 +1,16 @@
 """Checks whether key backups would restore their nodes."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from tallystick.cli.support.output import CommandFailed
 from tallystick_admin.saved_keys import LedgerKeys
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
-from tallystick_node.peers.identity import IDENTITY_DIRECTORY
+from tallystick_node.peers.identity import COSIGNER_SEED_FILE, IDENTITY_DIRECTORY
 
 
 def key_problems(found: Backup, directories: Sequence[Path]) -> list[str]:
@@ -25,6 +28,17 @@ def _need_lost_history(found: Backup, copies: Sequence[Path]) -> list[str]:
 
 def key_backups_in(path: Path) -> list[Path]:
     return [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
+
+
+def cosigner_keys(directories: Iterable[Path]) -> list[SigningKey]:
+    """Returns the readable cosigner keys in node directories or key backups."""
+    found = []
+    for directory in directories:
+        with suppress(OSError, LedgerError, ValueError):
+            found.append(
+                SigningKey((directory / IDENTITY_DIRECTORY / COSIGNER_SEED_FILE).read_bytes())
+            )
+    return found
 
 
 def check_key_backups(found: Backup, paths: Sequence[Path]) -> list[int]:

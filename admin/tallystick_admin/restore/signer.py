@@ -19,26 +19,24 @@ from tallystick_node.backups.files import Backup
 _ANSWER_WITHIN_S: Final = 2.0
 
 
-def read_operator_key(
-    found: Backup, operators: Collection[PublicKey], path: Path, profile: Path | None
-) -> SigningKey:
+def read_operator_key(found: Backup, operators: Collection[PublicKey], path: Path) -> SigningKey:
     """Returns the key with which an operator decides.
 
     Raises:
-        InvalidArgument: The key is not an operator's, or a majority of the nodes is running.
+        InvalidArgument: The key is not an operator's.
     """
     operator = read_key_file(path).key
     if operator.public_key not in operators:
         raise InvalidArgument(
             f"{path} is not an operator key of this ledger at the end of the backup, or it was "
             "revoked.",
-            advice=f"`tallystick restore {found.storage}` lists the keys that can sign.",
+            advice=f"`tallystick restore {found.storage}` lists the keys that can sign. If this "
+            "key is newer than the backup, get a newer backup from another provider.",
         )
-    _require_ledger_down(found, operator, profile)
     return operator
 
 
-def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
+def require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
     """Raises `InvalidArgument` if a majority of the ledger's current voters is still running."""
     membership = found.contents.membership(found.genesis)
     try:

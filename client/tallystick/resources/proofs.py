@@ -280,15 +280,15 @@ class Proofs(Resource):
             ConnectionFailed: Fewer than `quorum` nodes agree.
             ConfigurationError: The client was not given the genesis.
         """
-        self._known_genesis()
-        shown = Counter[tuple[str, ...]]()
+        ledger_id = self._known_genesis().ledger_id
+        shown = Counter[bytes]()
         async with aclosing(self._query_all_nodes(0, deadline_s)) as answers:
             async for answer in answers:
                 with suppress(ProtocolError, ConnectionFailed):
                     notes = await self._connection.decisions.verify(answer.restorations)
-                    texts = tuple(note.text for note in notes)
-                    shown[texts] += 1
-                    if shown[texts] >= quorum:
+                    epoch = restore.lineage(ledger_id, notes)
+                    shown[epoch] += 1
+                    if shown[epoch] >= quorum:
                         return notes
         most = max(shown.values(), default=0)
         raise ConnectionFailed(

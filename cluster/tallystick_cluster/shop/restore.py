@@ -7,6 +7,7 @@ an interrupted restore can be repeated.
 """
 
 import asyncio
+import shlex
 import shutil
 import sys
 import tempfile
@@ -30,7 +31,10 @@ from tallystick_admin.backup_locations import read_members
 from tallystick_admin.commands.backup import backup as back_up_ledger
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.recover import recover_node
+from tallystick_admin.restore.advice import alternatives, next_step
 from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
+from tallystick_admin.restore.outlook import describe_replacement
+from tallystick_admin.restore.plan import Stage, furthest_end
 from tallystick_cluster import manage
 from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.shop import contents, limits, nodes
@@ -216,7 +220,9 @@ class _Restore:
         if self._fatal_damage:
             return "The backup's log is unusable, so the calls come only from the shop's own nodes."
         last = self._manifest.next_sequence - 1
-        missing = self._reached.last_sequence - last
+        open_plans = self._decisions[self._manifest.restore_count or 0 :]
+        signed = (furthest_end(each).last_sequence for each in open_plans)
+        missing = max([self._reached.last_sequence, *signed]) - last
         text = f"The backup has the calls up to {moment(self._calls_until_ns)} (record {last:,})."
         text += " Later calls are lost."
         for loss in self._losses:
@@ -224,10 +230,13 @@ class _Restore:
         if missing > 0:
             text += f" It once had {missing:,} more records: look for a newer copy of the backup."
         if others := sorted(self._membership.members.keys() - self._local):
+            restore = f"tallystick restore {shlex.quote(self._location)}"
+            key = shlex.quote(str(self._shop.operator_key_file))
             text += (
                 f"\nNodes {others} on other hosts have no majority. If they are only stopped or "
                 "unreachable, do not go on. Otherwise the shop waits until you have created each "
-                f"of them again, with `tallystick restore {self._location} DIRECTORY`."
+                f"of them again, with `{restore} DIRECTORY`. If a node's keys are lost, first sign "
+                f"a plan without it: `{restore} --decide -k {key} --absent NUMBER`."
             )
         return text
 
@@ -394,6 +403,7 @@ class _Restore:
             nodes=directories,
             operator_key=shop.operator_key_file,
             profile=shop.directory,
+            replaces=frozenset({Stage.OTHER_END}),
             accepts_loss=bool(self._losses),
         )
         try:
@@ -402,6 +412,10 @@ class _Restore:
             raise CommandFailed(f"{self._location}: {error_text(error)}.") from error
         for problem in outcome.created.problems if outcome.created else ():
             typer.echo(f"Warning: {problem}")
+        if replaced := describe_replacement(outcome.verified.plan, outcome.plan):
+            typer.echo(f"Warning: this restore replaces {replaced}.")
+        if outcome.plan.uncreated:
+            typer.echo(" ".join((next_step(outcome.plan), *alternatives(outcome.plan))))
 
 
 def _write_files(directory: Path, files: Mapping[str, bytes]) -> None:

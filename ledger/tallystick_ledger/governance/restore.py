@@ -39,6 +39,7 @@ from tallystick_ledger.governance import operator_proof
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.operator_proof import Signatories
+from tallystick_ledger.governance.restore_terms import node_lists
 from tallystick_ledger.ids import PublicKey, require_length, require_uint
 from tallystick_ledger.proofs.checkpoints import log_key, origin_of
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, NoteSignature, to_base64
@@ -344,10 +345,13 @@ def hash_of(note: Note) -> bytes:
 
 
 def lineage(ledger_id: bytes, notes: Sequence[Note]) -> bytes:
-    """Returns an id that changes with each restore from backup. Before the first restore, it is the
-    ledger id.
+    """Returns an id that changes with each restore from backup, and with its absent nodes. Before
+    the first restore, it is the ledger id.
     """
-    return hashlib.sha256(ledger_id + hash_of(notes[-1])).digest() if notes else ledger_id
+    if not notes:
+        return ledger_id
+    lists = "".join(each.encode() for each in node_lists(notes[-1]))
+    return hashlib.sha256(ledger_id + hash_of(notes[-1]) + lists.encode()).digest()
 
 
 def encode_all(notes: Sequence[Note]) -> str:

@@ -42,6 +42,7 @@ from tallystick_ledger.governance.node_recovery import (
     SignedRecovery,
     fingerprint,
 )
+from tallystick_ledger.governance.restore import lineage, parse_all
 from tallystick_ledger.ids import LedgerId, TimestampNs
 from tallystick_node.admin.key_backup import restore_missing_files
 from tallystick_node.consensus.stale_replica import mark_copy
@@ -232,18 +233,28 @@ async def _query_peers(
             except (struct.error, UnicodeDecodeError) as error:
                 raise RecoveryRefusedError(f"node {raft_id} sent a malformed response") from error
     if silent:
+        lost = " ".join(f"--lost {each}" for each in others if each not in found)
         raise RecoveryRefusedError(
             f"{'; '.join(silent)}. Recovery requires a response from every other node. If they "
+            f"are lost, absent from a restore, or were never installed, add {lost}. If they "
             "have moved or left, pass the ledger's profile with --profile. If they are running, "
             "this node's certificate may be expired or from a replaced CA: run "
             "`tallystick node renew NODE --authority CA` on the new directory, and try again. If "
             f"a majority of the nodes is lost, {BACK_UP}"
         )
-    if len({each.restorations for each in found.values()}) > 1:
+    if len({_restore_epoch(each.restorations) for each in found.values()}) > 1:
         raise RecoveryRefusedError(
             "the other nodes were restored from different backups of the ledger"
         )
     return found
+
+
+def _restore_epoch(restorations: str) -> bytes:
+    """Identifies a peer's restores. Nodes of one restore may hold different signatures of it."""
+    try:
+        return lineage(b"", parse_all(restorations))
+    except LedgerError:
+        return restorations.encode()
 
 
 async def request_over_tls(

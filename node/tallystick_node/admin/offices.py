@@ -7,6 +7,7 @@ from tallystick_core import Kernel, block_header
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import ProvedDecision, Restoration
 from tallystick_ledger.limits import MAX_U64
@@ -22,12 +23,14 @@ class Offices:
 
     Attributes:
         latest: The operators and voters at the end, once the replay has finished.
+        membership: The nodes at the end, likewise.
         end_ns: The log's time at the end, likewise.
     """
 
     def __init__(self, kernel: Kernel, genesis: Genesis, decisions: Sequence[Restoration]) -> None:
         self.genesis, self._kernel, start = genesis, kernel, kernel.status()
         self.latest, self.end_ns = self._read(), start.min_next_timestamp_ns
+        self.membership = Membership.from_rows(genesis, kernel.nodes())
         self._at_point: dict[Restoration, tuple[Signatories, int]] = {}
         self._at_time: dict[Restoration, Signatories] = {}
         self._pending = {
@@ -43,6 +46,7 @@ class Offices:
     def finish(self, tree_size: int) -> None:
         self._note(tree_size, MAX_U64)
         self.latest, self.end_ns = self._read(), self._kernel.status().min_next_timestamp_ns
+        self.membership = Membership.from_rows(self.genesis, self._kernel.nodes())
 
     def has_passed(self, note: Note) -> bool:
         """Returns whether the replay has passed a decision's restore point."""

@@ -10,9 +10,9 @@ earlier restore epoch, and new nodes reject them.
 
 Restoring twice from the same restoration must not lose entries that the first set of nodes
 acknowledged. Each new node therefore starts as a possibly stale replica
-(consensus/stale_replica.py): it neither follows nor votes until *all* peers have responded. By
-then, they have recorded its incarnation and reject any later one. A single surviving node, even a
-stopped one, thus prevents the others from being recreated.
+(consensus/stale_replica.py): it neither follows nor votes until *all* peers that take part have
+responded. By then, they have recorded its incarnation and reject any later one. A single surviving
+participant, even a stopped one, thus prevents the others from being recreated.
 
 INCARNATION is renamed into place last. A directory without it cannot start, so no node runs on a
 partial log. A retry under the same decision continues with the missing files and entries.
@@ -32,7 +32,7 @@ from typing import Final
 from tallystick_core import Applied, block_header
 
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
-from tallystick_ledger.governance.restore import encode_all
+from tallystick_ledger.governance.restore import encode_all, lineage, parse_all
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import NodeBlocks, audit
@@ -160,8 +160,10 @@ def is_restored(directory: Path, restorations: Sequence[Note]) -> bool:
 
 
 def _has_decisions(directory: Path, restorations: Sequence[Note]) -> bool:
-    path = directory / RESTORED_FILE
-    return path.exists() and path.read_bytes() == encode_all(restorations).encode()
+    with suppress(FileNotFoundError, ValueError):
+        stored = parse_all((directory / RESTORED_FILE).read_bytes().decode())
+        return lineage(b"", stored) == lineage(b"", restorations)
+    return False
 
 
 def _begin(directory: Path, restorations: Sequence[Note]) -> bytes:

@@ -16,17 +16,17 @@ from tallystick_node.errors import NodeError
 RESTORED_NODES_FILE: Final = "RESTORED_NODES"
 
 
-def restored_nodes(backup: Backup, decision: Note) -> frozenset[int]:
-    """Returns the Raft ids of the nodes that this copy of the backup has restored by `decision`."""
+def restored_nodes(backup: Backup, decision: Note) -> tuple[int, ...]:
+    """Returns a node's Raft id for each time that this copy has restored it by `decision`."""
     words = (backup.storage.read(RESTORED_NODES_FILE) or b"").split()
     if words[:1] != [hash_of(decision).hex().encode()]:
-        return frozenset()
-    return frozenset(int(word) for word in words[1:] if word.isdigit())
+        return ()
+    return tuple(int(word) for word in words[1:] if word.isdigit())
 
 
 def record_restored_nodes(backup: Backup, decision: Note, raft_ids: Iterable[int]) -> None:
     """Adds to the decision's nodes, unless the backup is read-only."""
     with suppress(OSError, NodeError):
-        nodes = sorted(restored_nodes(backup, decision).union(raft_ids))
+        nodes = sorted((*restored_nodes(backup, decision), *raft_ids))
         words = [hash_of(decision).hex(), *map(str, nodes)]
         backup.storage.write(RESTORED_NODES_FILE, f"{' '.join(words)}\n".encode())

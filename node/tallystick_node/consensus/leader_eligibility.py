@@ -151,6 +151,7 @@ class LeaderEligibility:
         directory: Path | None = None,
         peers: Collection[int] = (),
         lost: Collection[int] = (),
+        recovery_number: Callable[[], int] = lambda: 0,
         proved_until: Callable[[int], int] = lambda index: index,
         companions: frozenset[int] = frozenset(),
         preferred_leader: int = 0,
@@ -167,6 +168,7 @@ class LeaderEligibility:
         to which the membership can be proved. `lost` peers have permanently lost their data, and
         `companions` accepted this node's recovery, if there was one. `preferred_leader` is the
         Raft id in this node's setting, or 0. `pending_sync_ns` returns the age of a running fsync.
+        `recovery_number` returns the number of the latest node recovery that this node accepted.
         `guarded_clock` is the source of `clock_ns`.
         """
         self._raft_id = raft_id
@@ -197,7 +199,7 @@ class LeaderEligibility:
         self._reached_voters = 0
         self._preferred = PreferredLeader()
         self._preferences: dict[int, LeaderPreference] = {}  # from the current round of probes
-        self._lost = frozenset(lost)
+        self._lost, self._recovery_number = frozenset(lost), recovery_number
         self._proved_until = proved_until
         self._doubt: StaleReplicaGuard | None = None
         self._companions = frozenset[int]()
@@ -235,7 +237,11 @@ class LeaderEligibility:
             and not self._is_disk_low()
         )
         return LeaderPreference(
-            self.preferred_leader, is_fit, self._candidate.applied_index, self._reached_voters
+            self.preferred_leader,
+            is_fit,
+            self._candidate.applied_index,
+            self._reached_voters,
+            self._recovery_number(),
         )
 
     def round_trips_ns(self) -> dict[int, int]:
@@ -441,6 +447,10 @@ class LeaderEligibility:
         `acknowledged` is the peer's match index from before the probe was sent.
         """
         if self._doubt is not None:
+            if self._lost and vitals.preference.recovery_number > self._recovery_number():
+                # A lost node may be back, and be the only one with entries that this copy lacks.
+                self._doubt.set_peers(self._doubt.peers | self._lost.intersection(self._peers))
+                self._lost = self._companions = frozenset()
             log_end = (vitals.last_term, vitals.last_index)
             members = vitals.nodes_with_roles(NodeRole.VOTER, NodeRole.LEARNER) - self._lost
             removed = vitals.nodes_with_roles(NodeRole.GONE)

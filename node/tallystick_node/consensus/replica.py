@@ -71,7 +71,7 @@ from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.health_probes import PeerHealth
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks
-from tallystick_node.peers.incarnations import accepting_peers, lost_peers
+from tallystick_node.peers.incarnations import accepting_peers, lost_peers, recovery_number
 from tallystick_node.peers.node_recovery import NO_OPERATORS, Operators
 from tallystick_node.peers.transport import PeerCallbacks
 from tallystick_node.process_setup import processor_count
@@ -170,7 +170,7 @@ class Replica:
         )
         self.alarm = self._alarms.alarm
         self.request_failed = self._alarms.request_failed
-        self.fitness = self._make_eligibility()
+        self.fitness = self._make_eligibility(identity.absent_peers)
         self.fitness.change_members(membership)
         self.connections = connections(
             config,
@@ -192,7 +192,7 @@ class Replica:
         gauges.commit_index.set_function(lambda: self._consensus.commit_index)
         gauges.applied_index.set_function(lambda: self._consensus.applied_index)
 
-    def _make_eligibility(self) -> LeaderEligibility:
+    def _make_eligibility(self, absent: frozenset[int]) -> LeaderEligibility:
         config, membership = self._config, self._membership
         return LeaderEligibility(
             config.raft_id,
@@ -208,7 +208,8 @@ class Replica:
             lead_with_any_clock=config.raft.lead_with_any_clock,
             directory=config.directory,
             peers=self._peers,
-            lost=lost_peers(self._store, self._peers),
+            lost=lost_peers(self._store, absent),
+            recovery_number=lambda: recovery_number(self._store),
             proved_until=self._store.proved_until,
             companions=accepting_peers(self._store, config.raft_id),
             preferred_leader=config.preferred_leader,

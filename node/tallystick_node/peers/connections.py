@@ -62,7 +62,7 @@ class Connections(Transport):
         self._reported: dict[int, Membership] = {}  # each peer's own node table
         self._is_closed = False
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
-        pins, certificates = Incarnations(store), TlsContexts(identity)
+        pins, certificates = Incarnations(store, identity.absent_peers), TlsContexts(identity)
         self._proofs = Handshakes(identity, membership)
         self._announced = announced = AnnouncedAddresses(config)
         super().__init__(

@@ -37,7 +37,9 @@ from tallystick_node.limits import (
 _VITALS: Final = struct.Struct("<9Q")
 # The size sent by older releases, which lack the draft and commit index fields.
 _FORMER_BYTES: Final = 7 * 8
-_PREFERENCE: Final = struct.Struct("<H?QH")
+_PREFERENCE: Final = struct.Struct("<H?QHI")
+# The size sent by releases 0.6.0 and 0.7.0, which lack the recovery number.
+_FORMER_PREFERENCE_BYTES: Final = 13
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +51,14 @@ class LeaderPreference:
         is_fit: Whether its clock, disk and log allow it to lead.
         applied_index: The index of its last applied entry.
         reached_voters: The number of other voters that respond to it.
+        recovery_number: The number of the latest node recovery that it has accepted, or 0.
     """
 
     preferred: int = 0
     is_fit: bool = False
     applied_index: int = 0
     reached_voters: int = 0
+    recovery_number: int = 0
 
     def encode(self) -> bytes:
         return _PREFERENCE.pack(*astuple(self))
@@ -62,7 +66,9 @@ class LeaderPreference:
     @classmethod
     def decode(cls, content: bytes) -> Self:
         """Parses a report. Releases up to 0.5.0 send none, and later ones may append fields."""
-        return cls(*_PREFERENCE.unpack_from(content)) if len(content) >= _PREFERENCE.size else cls()
+        if len(content) < _FORMER_PREFERENCE_BYTES:
+            return cls()
+        return cls(*_PREFERENCE.unpack_from(content.ljust(_PREFERENCE.size, b"\0")))
 
 
 @dataclass(frozen=True, slots=True)

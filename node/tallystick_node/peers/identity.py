@@ -36,6 +36,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.restore import check_all_signatures, lineage, parse_all
+from tallystick_ledger.governance.restore_terms import NodeList, node_lists
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.directory_sync import sync_directory
@@ -132,6 +133,20 @@ class NodeIdentity:
         peers (governance/restore.py).
         """
         return lineage(self.ledger_id, self.restorations)
+
+    @property
+    def node_lists(self) -> list[NodeList]:
+        """The node list of the latest restore, if that has absent nodes."""
+        return node_lists(self.restorations[-1]) if self.restorations else []
+
+    @property
+    def absent_peers(self) -> frozenset[int]:
+        """The nodes that were absent from the latest restore, if this node took part in it.
+
+        A node that joined later cannot know which of them have been recovered since.
+        """
+        own = (each.absent for each in self.node_lists if self.raft_id in each.participants)
+        return next(own, frozenset())
 
     @property
     def ledger_key(self) -> SigningKey:

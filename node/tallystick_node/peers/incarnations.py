@@ -2,7 +2,8 @@
 
 A peer's incarnation is pinned on first contact. After a node recovery, the operators' signed
 statement (tallystick_ledger/governance/node_recovery.py) lists each node's incarnation, and only
-that one can be pinned.
+that one can be pinned. A node that was absent from a restore counts as lost until such a statement
+lists it.
 
 A pin is made durable before it is used (`Store.pin_incarnation`). Known pins are cached, so only
 the first contact with a peer waits for the disk.
@@ -15,10 +16,16 @@ from tallystick_ledger.governance.node_recovery import SignedRecovery, fingerpri
 from tallystick_node.storage import Store
 
 
-def lost_peers(store: Store, peers: Collection[int]) -> set[int]:
-    """Returns the peers that the latest node recovery declared lost."""
+def lost_peers(store: Store, absent: frozenset[int]) -> frozenset[int]:
+    """Returns the nodes that the latest node recovery declared lost, or else the `absent` ones."""
     kept = store.recovery
-    return set(SignedRecovery.decode(kept).recovery.lost.intersection(peers)) if kept else set()
+    return SignedRecovery.decode(kept).recovery.lost if kept else absent
+
+
+def recovery_number(store: Store) -> int:
+    """Returns the number of the latest node recovery that this node accepted, or 0."""
+    kept = store.recovery
+    return SignedRecovery.decode(kept).recovery.number if kept else 0
 
 
 def accepting_peers(store: Store, raft_id: int) -> frozenset[int]:
@@ -42,8 +49,9 @@ class Incarnations:
         changing: The lock that protects changes to the pins and the recovery.
     """
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
+    def __init__(self, store: Store, absent: frozenset[int] = frozenset()) -> None:
+        """`absent` are the peers that did not take part in the restore that created this node."""
+        self._store, self._absent = store, absent
         self._known: dict[int, bytes] = {}
         self.changing = asyncio.Lock()
         kept = store.recovery
@@ -65,9 +73,14 @@ class Incarnations:
     def matches_recovery(self, raft_id: int, incarnation: bytes) -> bool:
         """Returns whether an incarnation is consistent with the latest recovery."""
         if self.recovery is None:
-            return True
+            return raft_id not in self._absent
         known = self.recovery.recovery.incarnations.get(raft_id)
         return known in {None, fingerprint(incarnation)}  # None: the peer joined after the recovery
+
+    @property
+    def absent(self) -> frozenset[int]:
+        """The peers that were absent from the restore, and still have no valid incarnation."""
+        return self._absent & self.recovery.recovery.lost if self.recovery else self._absent
 
     def pinned(self, raft_id: int) -> bytes | None:
         """Returns the fingerprint of a peer's pinned incarnation, or None."""

@@ -250,6 +250,8 @@ class RecoveryHandler:
             yield (
                 "a newer recovery has already been accepted: ask the operators to sign a new one"
             )
+        for raft_id in self._pins.absent.intersection(recovery.counting) - {peer}:
+            yield f"node {raft_id} was absent from the restore: stop it, and add --lost {raft_id}"
         known = {each: self._pins.pinned(each) for each in recovery.counting}
         known[self._identity.raft_id] = fingerprint(self._identity.incarnation)
         if known.pop(peer) == recovery.incarnations[peer]:

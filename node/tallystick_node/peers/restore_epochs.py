@@ -22,6 +22,7 @@ from typing import Final
 
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import (
     Restoration,
@@ -32,6 +33,7 @@ from tallystick_ledger.governance.restore import (
     missing_in_office,
     parse_all,
 )
+from tallystick_ledger.governance.restore_terms import list_signers
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import ReplacedError, WrongStoreError
@@ -132,8 +134,20 @@ def check_replaced(directory: Path) -> None:
         )
 
 
+def check_not_absent(identity: NodeIdentity, recovery: bytes | None) -> None:
+    """Raises WrongStoreError if this node was absent from the restore, and was not recovered."""
+    if all(identity.raft_id not in each.absent for each in identity.node_lists):
+        return
+    restored_ns = Restoration.parse(identity.restorations[-1].text).time_ns
+    if not recovery or SignedRecovery.decode(recovery).recovery.until_ns < restored_ns:
+        raise WrongStoreError(
+            f"node {identity.raft_id} was absent when the ledger was restored. Move this directory "
+            "aside, and bring the node back with `tallystick node recover`"
+        )
+
+
 def check_restoration_signatures(
-    identity: NodeIdentity, present: Signatories, next_sequence: int
+    identity: NodeIdentity, present: Signatories, membership: Membership, next_sequence: int
 ) -> None:
     """Raises WrongStoreError if a new restore decision is not that of the `present` operators.
 
@@ -144,5 +158,10 @@ def check_restoration_signatures(
         if next_sequence == Restoration.parse(latest.text).last_sequence + 1:
             try:
                 check_in_office(latest, identity.genesis, present)
+                for nodes in identity.node_lists:
+                    if not nodes.fits(membership):
+                        raise ProofError("its list of absent nodes does not fit the membership")
+                    if present.missing_operators(list_signers(latest, nodes, present.operators)):
+                        raise ProofError("no quorum has signed its list of absent nodes")
             except ProofError as error:
                 raise WrongStoreError(f"cannot use {RESTORED_FILE}: {error}") from error

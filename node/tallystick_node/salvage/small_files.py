@@ -10,6 +10,7 @@ from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import (
+    Restoration,
     check_all,
     check_all_signatures,
     check_signatures,
@@ -19,6 +20,7 @@ from tallystick_ledger.governance.restore import (
 )
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import BackupError, Manifest, parse_decisions
+from tallystick_node.backups.used_decisions import RESTORED_NODES_FILE
 from tallystick_node.epochs.evidence import Evidence, FileKind, files_of_kind, read_evidence
 from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, parse_members
 from tallystick_node.epochs.signed_chain import later_members, newest_members, stored_notes
@@ -107,11 +109,13 @@ def recover_decisions(
     try:
         stored = parse_decisions(files.read(RESTORED_FILE), genesis)
         check_all_signatures(stored[: len(completed)], genesis)
-        for pending in stored[-1:]:
-            check_signatures(pending, genesis)
+        stored = _without_invalid_plan(files, stored, genesis, manifest)
     except (BackupError, ProofError) as error:
         if given is None and not _has_evidence(files):
-            raise BackupError(f"cannot use {RESTORED_FILE}: {error}. {advice}") from error
+            raise BackupError(
+                f"cannot use {RESTORED_FILE}: {error}. {advice}, or move it aside if the ledger "
+                "was never restored"
+            ) from error
         stored = None
     if stored is None or [x.text for x in stored[: len(completed)]] != [x.text for x in completed]:
         stored = completed
@@ -126,6 +130,27 @@ def recover_decisions(
     if any(each not in hashes for each in signed_after):
         raise BackupError(f"{RESTORED_FILE} lacks a restore that a signed epoch names. {advice}")
     return stored[: max(count, len(completed), *map(hashes.index, signed_after))]
+
+
+def _without_invalid_plan(
+    files: SurvivingFiles, stored: tuple[Note, ...], genesis: Genesis, manifest: Manifest | None
+) -> tuple[Note, ...]:
+    """Removes a last decision that fails verification, if it is an unused one for the log's end.
+
+    Raises:
+        ProofError: It fails verification, but may be a damaged copy of a decision that matters.
+    """
+    try:
+        for pending in stored[-1:]:
+            check_signatures(pending, genesis)
+    except ProofError as error:
+        is_for_end = manifest and Restoration.parse(stored[-1].text).size == manifest.tree.size
+        if not is_for_end or RESTORED_NODES_FILE in files.listed:
+            raise
+        files.damage[RESTORED_FILE] = f"the last decision in {RESTORED_FILE} is unusable: {error}"
+        files.write(RESTORED_FILE, encode_all(stored[:-1]).encode())
+        return stored[:-1]
+    return stored
 
 
 def recover_note(

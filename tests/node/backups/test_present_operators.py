@@ -386,9 +386,9 @@ def test_an_audit_still_reports_the_unrevoked_genesis_keys():
     assert (found.operators, found.operator_quorum) == ({*backup.genesis.operators}, 3)
 
 
-def released(line):
-    """Runs a command of release 0.6.0, and returns its exit code and output."""
-    variables = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.6.0"])}
+def released(line, release="0.6.0"):
+    """Runs a command of an earlier release, and returns its exit code and output."""
+    variables = os.environ | {"PYTHONPATH": python_sources(RELEASES[release])}
     command = [TODAY.binaries / "tallystick", *line.split()]
     done = subprocess.run(
         command, env=variables, capture_output=True, text=True, check=False, timeout=120
@@ -417,3 +417,34 @@ def test_a_backup_of_release_0_6_is_restored_and_that_release_fails_safely():
         assert released("principal new alice -p cluster -k d")[0] == 0
         assert released(f"backup released {AS_AUDITOR}")[0] != 0
     assert contents_of(Path("released")) == files
+
+
+def test_a_restore_that_release_0_7_began_is_finished():
+    assert released("restore left --decide --yes -k cluster/keys/d.key", "0.7.0")[0] == 0
+    (begun,) = Backup(Path("left")).restorations
+    decide("left", "e", str(NODE))
+    assert [each.text for each in restored_decisions()] == [begun.text]
+
+
+@pytest.mark.parametrize(("first", "second"), [("lowered", "joined"), ("joined", "lowered")])
+def test_a_ledger_stays_restorable_after_an_approved_plan_was_replaced(first, second):
+    for name in "ab":
+        decide(first, name)
+    shutil.copy(f"{first}/RESTORED", second)
+    assert "The plan in RESTORED continues" in decide(second, "a")
+    decide(second, "a", "--replace")
+    assert bool(decide(second, "b", str(NODE))["missing"]) == (second == "joined")
+    save_checkpoint()  # from after both ends
+    with running():
+        assert "restored this ledger" in released("checkpoint log.note -p cluster", "0.7.0")[1]
+        run("principal new alice -p cluster -k d")
+        run(f"backup {second} {AS_AUDITOR}")
+    run(f"audit {second}")
+    assert run(f"restore {second}")["missing"] == []
+
+
+def test_a_plan_with_an_invalid_signature_blocks_nothing():
+    note = Note(forged("joined", "a").text, forged("left", "a").signatures)
+    Backup(Path("joined")).write_restorations([note])
+    decide("joined", "a")
+    assert decide("joined", "b")["plan"]["stage"] == "creating"

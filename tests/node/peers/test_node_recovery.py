@@ -72,6 +72,7 @@ class Node:
     raft_id = 1
     incarnation = INCARNATIONS[1]
     restorations = ()
+    absent_peers = frozenset()
 
     def __init__(self, directory: Path, nodes: int = 3) -> None:
         self.genesis = genesis_of(nodes)
@@ -93,7 +94,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        self.pins = Incarnations(self.store)
+        self.pins = Incarnations(self.store, self.absent_peers)
         self.recoveries = RecoveryHandler(
             self,  # type: ignore[arg-type]
             self.membership,
@@ -240,6 +241,20 @@ async def test_recovery_cannot_change_receiving_nodes_incarnation(node: Node) ->
     assert (node.ended, node.renewed) == ([], [])
 
 
+async def test_an_absent_node_enters_only_by_its_own_recovery(node: Node) -> None:
+    request = signed(recovery_of(node))
+    node.absent_peers = frozenset({3})
+    node.restart()
+    assert not await node.pins.accepts(3, INCARNATIONS[3])
+    await refused(node.recoveries.handle_request(2, request), "add --lost 3")
+    node.absent_peers = frozenset({2})
+    node.restart()
+    assert not await node.pins.accepts(2, NEW)
+    await node.recoveries.handle_request(2, request)
+    assert await node.pins.accepts(2, NEW)
+    assert not lost_peers(node.store, node.absent_peers)
+
+
 async def test_a_recovery_changes_no_other_node(node: Node) -> None:
     assert await node.pins.accepts(3, INCARNATIONS[3])
     recovery = recovery_of(node)
@@ -366,7 +381,7 @@ async def test_recovery_tolerates_two_lost_nodes_of_five(
     node.speaking = set()
     await node.recoveries.handle_request(2, word)
     assert not await node.pins.accepts(3, INCARNATIONS[3])
-    assert lost_peers(node.store, node.membership.others(1)) == {3}
+    assert lost_peers(node.store, frozenset()) == {3}
     assert sorted(node.ended) == [2, 3]
     node.store.close()
 

@@ -11,8 +11,10 @@ from tests.ledger.governance import changed_ledger as changed
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.node_recovery import Recovery, SignedRecovery
 from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.governance.restore_terms import NodeList, sign_term
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
@@ -23,6 +25,7 @@ from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.restore_epochs import (
     REPLACED_FILE,
     RestoreEpoch,
+    check_not_absent,
     check_replaced,
     check_restoration_signatures,
 )
@@ -102,10 +105,11 @@ def test_restore_decision_by_former_operators_is_rejected(
     everybody = Signatories.of({key: key[:16]}, 1, Membership.from_genesis(identity.genesis))
     in_office = everybody.operators if operators.office_of(key) else {}
     present = replace(everybody, operators=in_office, quorum=operators.quorum())
-    check_restoration_signatures(restored, everybody, 9)
-    check_restoration_signatures(restored, present, 10)  # once started, operators may change
+    nodes = Membership.from_genesis(identity.genesis)
+    check_restoration_signatures(restored, everybody, nodes, 9)
+    check_restoration_signatures(restored, present, nodes, 10)  # operators may change later
     with pytest.raises(WrongStoreError, match="active operators: 1 more needed"):
-        check_restoration_signatures(restored, present, 9)
+        check_restoration_signatures(restored, present, nodes, 9)
 
 
 def test_restore_signed_by_retired_node_keys_is_ignored(
@@ -194,3 +198,32 @@ def test_former_operators_cannot_stop_a_node_that_still_replays_their_time(
     invented = replace(founders, voters={4: founders.voters[4]})
     forged = changed.proved(changed.decided(changed.A, changed.B, after=first), invented, (4,))
     assert not _is_replaced(_changed_node(identity, first), founders, first, forged)
+
+
+@pytest.mark.parametrize(
+    ("absent", "signers", "why"),
+    [
+        ({3}, (changed.A,), "no quorum has signed"),
+        ({3}, (changed.A, changed.F), "no quorum has signed"),
+        ({2, 3}, (changed.A, changed.B), "does not fit"),
+    ],
+)
+def test_a_node_checks_its_list_of_absent_nodes(identity, absent, signers, why):
+    nodes, note = changed.FIRST_NODES, changed.decided(changed.A, changed.B)
+    for key in signers:
+        note = sign_term(note, NodeList.without(absent, nodes), key)
+    restored = replace(identity, genesis=changed.GENESIS, restorations=(note,))
+    present = changed.office(changed.A, changed.B, changed.C, nodes=nodes)
+    with pytest.raises(WrongStoreError, match=why):
+        check_restoration_signatures(restored, present, nodes, 21)
+
+
+def test_a_recovery_from_before_the_restore_does_not_admit_an_absent_node(layout, identity):
+    def recovery(until_ns):
+        return SignedRecovery(Recovery(identity.ledger_id, until_ns, 1, 1, {1: b"n" * 16})).encode()
+
+    key, nodes = layout.operator_key, NodeList(frozenset({2, 3}), frozenset({1}))
+    absent = replace(identity, restorations=(sign_term(decision(identity, key), nodes, key),))
+    check_not_absent(absent, recovery(DECIDED + 1))
+    with pytest.raises(WrongStoreError, match="was absent"):
+        check_not_absent(absent, recovery(DECIDED - 1))
