@@ -98,6 +98,7 @@ SAME_PAYOUT = [
     'amount,note,payee,key,currency\n3,"a, b",shop,pay-2,usd\n"12,50",,shop,"pay-1",USD\n',
     ",key,payee,amount,from\n0,pay-1,shop,12.5,till\n1,pay-2,shop,3.0,till\n",
     with_columns("tokens", "830000", "200000"),
+    "order,key,payee,amount\n#1042,pay-1,shop,12.5\n,pay-2,shop,3\n",
     with_columns("hours", "8", "12"),
     with_columns("PIN", "", "0420"),
     with_columns("note", "x", '"50"'),
@@ -185,6 +186,13 @@ REFUSED = {
     with_columns("unit", "thousand USD"): "The amount is in 'thousand USD'",
     with_columns("unit,quantity", "cents,1"): "The amount is in 'cents'",
     with_columns("from,to", "shop,2031-04-30"): "Its payer is 'shop'",
+    with_columns("amount_unit", "minor units"): "The amount is in 'minor units'",
+    with_columns("scale", "thousands"): "The amount is in 'thousands'",
+    with_columns("x,invoice,unit", "a,1042,tokens"): "The amount is in 'tokens'",
+    with_columns("unit,quantity", "credits,7"): "The amount is in 'credits'",
+    with_columns("paid in", "CNY", "same"): "Line 2: The column 'paid in' says 'CNY'",
+    with_columns("tokens", "200000", "500"): "Line 3: The amount could be '3' or '3,500'",
+    with_columns("from,to", "Carol Ltd,Bob Smith"): "'Carol Ltd' is not an account",
     with_columns("from", "Carol Ltd"): "'Carol Ltd' is not an account",
     with_columns("to", "carol.usd"): "could be the payee",
     with_columns("invoice", "1042", "50"): "Line 3: The amount could be '3' or '3,50'",
@@ -369,12 +377,14 @@ def test_rows_with_expired_keys_are_not_paid_again(run, tmp_path_factory, monkey
     with earlier_clock(102 * 86_400), processes.ledger(home, 1) as layout:
         pay = set_up_payer(run, home)
         assert pay(CLEAN, "--json").json["notices"] == []
+        pay_by_sdk("#INV-7", 10**9)
     try:
         processes.start_all(layout, 60)
         pay_by_sdk("prunes-old-keys", 1)
         ran = pay(CLEAN + "pay-3,shop,1\n")
         assert (ran.exit_code, ran.err.count("no longer retains its key")) == (2, 2)
         assert "no longer retains" in pay(HEADER + "#pay-2,shop,3\n").err
+        assert "no longer retains" in pay(HEADER + "INV-7,shop,1\n").err
         assert "the account's whole history" in pay(HEADER + "pay-2,shop,1\n").err
 
         monkeypatch.setattr(limits, "MAX_PAGE_RECORDS", 1)
@@ -384,7 +394,7 @@ def test_rows_with_expired_keys_are_not_paid_again(run, tmp_path_factory, monkey
             failure = Mock(side_effect=ConnectionFailed("The archive is unreachable."))
             monkeypatch.setattr(type(client.history), "page", failure)
         assert "older history cannot be read" in pay(HEADER + "pay-4,shop,1\n").err
-        assert received() == TOTAL + 1 + 3 * 10**9
+        assert received() == TOTAL + 1 + 4 * 10**9
     finally:
         processes.stop_nodes(layout)
 

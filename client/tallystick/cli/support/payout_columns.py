@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick.cli.support.payout_cells import Payer
+from tallystick.cli.support.payout_keys import is_date_or_number
 from tallystick_ledger.errors import SavedTextError
 
 REQUIRED: Final = ("key", "payee", "amount")
@@ -25,7 +26,7 @@ _HEADINGS: Final = {
     "payer": "(payer|debit)(account)?|from(account)?|付款(人|方|账户)",
 }
 _GUESSED_PAYERS: Final = frozenset({"from", "debit"})
-_DATE_OR_NUMBER: Final = re.compile(r"[0-9][0-9 .,:/TZ+年月日-]*")
+_TEXT_HEADING: Final = re.compile("note|memo|comment|descr|remark|message|purpose|name|备注|说明")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -44,6 +45,10 @@ class Column:
     @property
     def role(self) -> str:
         return role_of(self.heading)
+
+    @property
+    def is_free_text(self) -> bool:
+        return bool(_TEXT_HEADING.search(self.word))
 
     @property
     def values(self) -> set[str]:
@@ -95,8 +100,7 @@ def find_columns(
     key = _only(named["key"], line)
     payee = _only(_possible_payees(named["payee"], payer), line)
     amount = _only(_possible_amounts(named["amount"]), line)
-    has_range = any(each.word == "to" and each is not payee for each in columns)
-    payers = [each for each in named["payer"] if _is_payer(each, payer, has_range=has_range)]
+    payers = [each for each in named["payer"] if _is_payer(each, payer)]
     others = [each for each in columns if each not in (key, payee, amount, *payers)]
     return Columns(key, payee, amount, payers, others)
 
@@ -141,12 +145,11 @@ def _possible_amounts(candidates: Sequence[Column]) -> Sequence[Column]:
     return possible or candidates
 
 
-def _is_payer(column: Column, payer: Payer, *, has_range: bool) -> bool:
-    """Whether a column names who pays. `has_range` says that a column `to` is not the payee."""
+def _is_payer(column: Column, payer: Payer) -> bool:
+    """Whether a column names who pays, and not the start of a period or a sum."""
     if column.word not in _GUESSED_PAYERS:
         return True
     if any(payer.may_be_account(x) or x.lower() in payer.book.principals for x in column.values):
         return True
-    if column.word == "from" and has_range:
-        return False
-    return not all(map(_DATE_OR_NUMBER.fullmatch, column.values))
+    dates = (re.sub("[年月日]| UTC$", "-", cell) for cell in column.values)
+    return not all(each.isascii() and is_date_or_number(each) for each in dates)

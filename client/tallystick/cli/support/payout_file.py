@@ -25,6 +25,7 @@ from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId
 
 _TOTAL: Final = re.compile(r"((grand )?totals?|sum|summe|gesamt|合计|总计)?:?", re.IGNORECASE)
+_NUMBERED: Final = re.compile("#[A-Z-]*[0-9]+")
 _MAYBE_THOUSANDS: Final = re.compile(r"\D*[1-9][0-9]{0,2}\.[0-9]{3}\D*")
 _DECIMAL_POINT: Final = re.compile(r"\D*(0\.[0-9]+|[0-9,]+\.([0-9]{1,2}|[0-9]{4,}))\D*")
 _DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*,[0-9]+\D*")
@@ -138,10 +139,12 @@ class _RowReader:
 
     def _doubt_marked_cells(self, cells: dict[int, str]) -> None:
         """Doubts the rows that look commented out. A mark that all cells share is no comment."""
-        marks = {line: comment_mark(cell) for line, cell in cells.items()}
+        marks = {line: comment_mark(cell) for line, cell in cells.items() if cell}
         shared = min(marks.values(), key=lambda mark: (len(mark), mark), default="")
         for line, mark in marks.items():
-            if mark != shared:
+            # Beside empty cells, only a number such as #1042 is clearly a value.
+            is_unclear = len(marks) < len(cells) and not _NUMBERED.fullmatch(cells[line])
+            if mark != shared or (mark and is_unclear):
                 self._file.doubts[line] = (
                     f"{quote(cells[line])} starts with a comment mark, but a payout file has no "
                     "comments. Delete the row, or remove the mark: a paid row is not paid again."

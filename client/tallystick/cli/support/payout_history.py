@@ -9,7 +9,12 @@ from tallystick.building.references import reference_number
 from tallystick.cli.support.formatting import moment
 from tallystick.cli.support.payout_cells import Payer, quote
 from tallystick.cli.support.payout_file import PayoutFile, PayoutRow
-from tallystick.cli.support.payout_keys import COMMON_SPELLINGS, unmarked_forms
+from tallystick.cli.support.payout_keys import (
+    COMMON_SPELLINGS,
+    MARKED_SPELLINGS,
+    RARE_SPELLINGS,
+    unmarked_forms,
+)
 from tallystick.cli.support.progress import progress
 from tallystick.cli.support.session import Session
 from tallystick.errors import TallystickError
@@ -44,7 +49,7 @@ def check_history(
     try:
         if not _has_records_before(opened, payer, covered_ns):
             return
-        rows = {number: row for row in due for number in _references(row.key)}
+        rows = _rows_by_reference(due)
         for page in _transfers_before(opened, payer, covered_ns):
             _refuse_paid_rows(page, rows, payer, file)
             covered_ns = page.records[-1].timestamp_ns if page.records else covered_ns
@@ -62,9 +67,15 @@ def check_history(
     )
 
 
-def _references(key: str) -> Iterator[int]:
-    spellings = [each.format(key) for each in COMMON_SPELLINGS]
-    return map(reference_number, [*spellings, *unmarked_forms(key)])
+def _rows_by_reference(due: Sequence[PayoutRow]) -> dict[int, PayoutRow]:
+    """Maps the spellings of each key to its row. As in the lookup, rare ones only at the start."""
+    rows = {reference_number(row.key): row for row in due}
+    for index, row in enumerate(due):
+        rare = (*RARE_SPELLINGS, *MARKED_SPELLINGS) if index < limits.MAX_KEYS_PER_LOOKUP else ()
+        spellings = [each.format(row.key) for each in (*COMMON_SPELLINGS, *rare)]
+        for spelling in (*spellings, *unmarked_forms(row.key)):
+            rows.setdefault(reference_number(spelling), row)
+    return rows
 
 
 def _has_records_before(opened: Session, payer: Payer, until_ns: int) -> bool:

@@ -76,10 +76,10 @@ def _resemblance(key: str) -> str:
         return "a formula"
     if _SCIENTIFIC.fullmatch(key):
         return "a number in scientific notation"
-    return "a date or a number" if _is_date_or_number(key) else ""
+    return "a date or a number" if is_date_or_number(key) else ""
 
 
-def _is_date_or_number(key: str) -> bool:
+def is_date_or_number(key: str) -> bool:
     if _UUID.fullmatch(key):
         return False
     words = re.findall("[A-Za-z]+", key)

@@ -23,8 +23,6 @@ _AFTER_COMMA: Final = re.compile(
 _PLAIN_NUMBER: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 # Too long for cents or for a group of thousands.
 _LONG_INTEGER: Final = re.compile(r"[0-9]{4,}")
-_TEXT_HEADING: Final = re.compile("note|memo|comment|descr|remark|message|purpose|name|备注|说明")
-_COUNT_HEADING: Final = re.compile("tokens|hours|days|calls|requests|count$|quantity|qty|数量")
 _TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
 
 
@@ -156,14 +154,11 @@ def _shortest_number(amount: Column, following: Column | None) -> int | None:
     """
     if following is None or not all(map(_PLAIN_NUMBER.fullmatch, following.values)):
         return None
-    lengths = set(map(len, following.values))
-    if _COUNT_HEADING.search(following.word) and len(lengths) > 1:
-        return min(lengths)  # cents, or groups of thousands, would all have the same length
     certain = [
         cell
         for before, cell in zip(amount.cells, following.cells, strict=True)
         if cell and not _may_be_one_number(before, cell)
     ]
-    if not _TEXT_HEADING.search(following.word):
+    if not following.is_free_text:
         certain += filter(_LONG_INTEGER.fullmatch, following.values)
     return min(map(len, certain), default=None)

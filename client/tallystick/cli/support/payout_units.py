@@ -29,16 +29,20 @@ _CURRENCY_HEADING: Final = re.compile(
     "currenc|ccy|^(asset|token|coin)(code|symbol)?$|denom|devise|divisa|mone[dt]a|moeda|[vw]aluta"
     "|w(ä|ae?)hrung|валюта|[币幣]|通貨|통화"
 )
-_QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|menge|数量|用量")
+_QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|^count$|tokens|hours|menge|数量|用量")
+_SCALE_HEADING: Final = re.compile("^units$|scale|denom")
 _SYMBOL: Final = re.compile(r"[A-Z]{3,8}")
-# What may be an unknown currency or a scale under the heading `unit`: CRD, kUSD, 1000, credits.
-_MAY_BE_MONEY: Final = re.compile(
-    r"\S*[A-Z]{3}|[!-~]{1,3}|[0-9.,' ]+|[分角厘千万]|积分"
-    r"|(?i:.*(token|credit|point|coin|sat|satoshi|wei|step)s?)"
+# Under the heading `unit`, these are the amount's unit.
+_MONEY_WORD: Final = re.compile(
+    r"[分角厘]|积分|.*\b(credit|point|coin|bitcoin|sat|satoshi|g?wei|step)s?", re.IGNORECASE
 )
+# So are these, unless the file has a quantity that they could describe: CRD, kUSD, 1000, tokens.
+_MAY_BE_MONEY: Final = re.compile(r"\S*[A-Z]{3}|[!-~]{1,3}|[0-9.,' ]+|[千万]|(?i:.*tokens?)")
 _PLACEHOLDER: Final = re.compile(r"[-?/. ]*|n/?a|none|null|tbd", re.IGNORECASE)
 # A column of currencies has few distinct cells, so only the most common ones are classified.
 _MAX_DISTINCT_CELLS: Final = 200
+# Beside its codes, it can have this many distinct remarks, such as `ditto`, in any number of rows.
+_MAX_REMARKS: Final = 3
 # The ledger is asked about a column's unknown symbols only if they are this few.
 _MAX_ASKED_SYMBOLS: Final = 4
 
@@ -131,14 +135,16 @@ class UnitCheck:
 
     def _is_own_unit(self, column: Column, others: Sequence[Column]) -> bool:
         """Whether a column is the amount's unit, and not that of a quantity such as GPU hours."""
-        if column.role != "unit":
-            return column.role == "currency"
+        if column.role == "currency":
+            return True
+        if column.role not in {"unit", "amount"}:  # `amount_unit` has the role amount
+            return bool(_SCALE_HEADING.search(column.word)) and _has_scale(column)
+        if _has_scale(column):
+            return True
         cells = _common_cells(column)
-        if any(map(self._mentioned_units, cells)):
+        if any(self._mentioned_units(cell) or _MONEY_WORD.fullmatch(cell) for cell in cells):
             return True
-        if any(SCALE.search(cell) and "token" not in cell.lower() for cell in cells):
-            return True
-        if any(_is_quantity(each, column) for each in others):
+        if column.role == "unit" and any(map(_is_quantity, others)):
             return False
         return any(map(_MAY_BE_MONEY.fullmatch, cells))
 
@@ -152,6 +158,9 @@ class UnitCheck:
         if len(cells) <= _MAX_ASKED_SYMBOLS and all(map(_SYMBOL.fullmatch, cells)):
             known += filter(self._payer.ledger_has_unit, cells.keys() - known)
         if self._symbol in known and all(x in known or _SYMBOL.fullmatch(x) for x in cells):
+            return True
+        has_other_code = any(_SYMBOL.fullmatch(each) for each in known if each != self._symbol)
+        if has_other_code and len(cells) - len(known) <= _MAX_REMARKS and not column.is_free_text:
             return True
         return 2 * sum(cells[each] for each in known) > sum(cells.values())
 
@@ -179,7 +188,12 @@ def _common_cells(column: Column) -> dict[str, int]:
     return {cell: count for cell, count in counts if not _PLACEHOLDER.fullmatch(cell)}
 
 
-def _is_quantity(column: Column, unit: Column) -> bool:
-    """Whether a column holds the numbers that the column `unit` describes."""
-    is_related = column.index == unit.index - 1 or _QUANTITY_HEADING.search(column.word)
-    return bool(is_related and column.values) and all(map(NUMBER.fullmatch, column.values))
+def _has_scale(column: Column) -> bool:
+    """Whether a cell says `cents` or `thousands`, but not of tokens."""
+    return any(SCALE.search(x) and "token" not in x.lower() for x in _common_cells(column))
+
+
+def _is_quantity(column: Column) -> bool:
+    if not _QUANTITY_HEADING.search(column.word):
+        return False
+    return bool(column.values) and all(map(NUMBER.fullmatch, column.values))
