@@ -189,7 +189,8 @@ test-extended: build
 	@nice -n 19 $(MAKE) compile-fuzzers >/dev/null 2>&1 & \
 		trap wait EXIT; \
 		$(MAKE) --keep-going SET=extended \
-			test-install test-operations test-faults test-browser test-thorough test-real fuzz-again
+			test-install test-operations test-faults test-browser test-thorough test-real \
+			test-last-release fuzz-again
 
 # Downloads the programs and models of the suites below, each of which also downloads its own.
 .PHONY: test-programs
@@ -210,6 +211,16 @@ test-install: build
 .PHONY: test-upgrade
 test-upgrade: build
 	@$(BIN)/pytest -m install tests/released $(SUITE_FLAGS)
+
+# The last release's own tests of the public API, from the git history, against today's code.
+.PHONY: test-last-release
+test-last-release: build
+	@$(BIN)/python -m tests.released.own_tests $(PARALLEL) $(PYTEST_FLAGS)
+
+# The data that each release has stored: tests/stored/README.md.
+.PHONY: test-stored
+test-stored: build
+	@$(BIN)/pytest tests/stored $(SUITE_FLAGS)
 
 # Three years of a ledger and a hub for each of SEEDS. The thorough tests have a short version.
 .PHONY: test-ageing

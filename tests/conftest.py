@@ -144,6 +144,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     """Leaves out modules without the requested marker, and the external suite without its data."""
     if collection_path == ROOT / "tests/external" and not os.environ.get("EXTERNAL_DATA"):
         return True
+    if collection_path == ROOT / "tests/stored":  # unless the command line names it
+        return True
     marker = config.option.markexpr
     if collection_path.suffix != ".py" or marker not in {*_SLOW, _QUICK}:
         return None

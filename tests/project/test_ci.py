@@ -97,7 +97,7 @@ def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tm
     (tmp_path / "Makefile").write_text(f"%:\n\tcp report.xml $(REPORTS); test $@ != '{failing}'\n")
     done = subprocess.run(
         [tmp_path / ".ci/run", "--no-install"],
-        env={"PATH": os.environ["PATH"]},
+        env={"PATH": os.environ["PATH"], "EXTERNAL_DATA": "missing"},
         check=False,
         capture_output=True,
         text=True,
@@ -105,6 +105,9 @@ def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tm
     assert done.returncode == (1 if failing else 0), done.stderr
     assert re.findall(r"FAILED  make (.*)", done.stdout) == failing.split()
     assert "passed  make test-upgrade" in done.stdout
+    assert "passed  make test-stored" in done.stdout
+    assert "LEFT OUT  make test-external" in done.stdout
+    assert "all checks passed" not in done.stdout
 
 
 def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:

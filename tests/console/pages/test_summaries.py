@@ -3,7 +3,7 @@
 import json
 import re
 import time
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 import pytest
 from tests.console.browsing import Visitor, steps, table, text, tile
@@ -21,11 +21,15 @@ from tallystick_gateway.store.providers import ProviderStore
 from tallystick_ledger.state_rows import QuoteRow
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
-# The traffic comes every six hours until then. New York's clocks go back on 1 November, so 04:30
-# UTC is in that day twice. 16:30 is the next day in Shanghai, but not in Kathmandu.
-END = "2026-11-16T04:30:00Z"
-MONTHS = {"2026-10": "2026-11-01", "2026-11": "2026-12-01"}
-DAYS = [date(2026, 10, 31), date(2026, 11, 1), date(2026, 11, 2)]
+# The last year whose 16 November is over, so that the ledger is never a year old.
+YEAR = (datetime.now(UTC) + timedelta(days=45, hours=18)).year - 1
+OCTOBER, NOVEMBER, DECEMBER = (f"{YEAR}-{month}" for month in (10, 11, 12))
+# The traffic comes every six hours until then. New York's clocks go back on November's first
+# Sunday, so 04:30 UTC is in that day twice. 16:30 is the next day in Shanghai, not in Kathmandu.
+END = f"{NOVEMBER}-16T04:30:00Z"
+MONTHS = {OCTOBER: f"{NOVEMBER}-01", NOVEMBER: f"{DECEMBER}-01"}
+SUNDAY = date(YEAR, 11, 7 - date(YEAR, 11, 1).weekday())
+DAYS = [date(YEAR, 10, 31), SUNDAY, SUNDAY + timedelta(days=1)]
 
 
 @pytest.fixture(scope="module")
@@ -81,14 +85,16 @@ def test_months_and_days_equal_the_statements(directory, zone):
                 rows = visitor.get("/calls.csv", **{"from": day, "to": day}).text.splitlines()[1:]
                 assert sum(int(row.rpartition(",")[2]) for row in rows) == expected
                 assert {row[:10] for row in rows} == {str(day)}
-        page = Visitor(origin, dev.api_key).page("/account", month="2026-11")
-        spent = -stated(directory, ["acme.USD"], zone, "2026-11-01", "2026-12-01")
+        page = Visitor(origin, dev.api_key).page("/account", month=NOVEMBER)
+        spent = -stated(directory, ["acme.USD"], zone, f"{NOVEMBER}-01", f"{DECEMBER}-01")
         granted = re.search(r"Grants paid (\S+)", text(page))
         assert steps(tile(page, "Spent in")) - (steps(granted[1]) if granted else 0) == spent > 0
         seller = Visitor(origin, Logins(keys.database).create_link(origin, Login(Role.SELLER)))
-        page = seller.page("/statement", month="2026-11", customer=keys.get("acme").account)
+        page = seller.page("/statement", month=NOVEMBER, customer=keys.get("acme").account)
         opening, *_, closing = (steps(row[-1]) for row in table(page, "Balance"))
-        assert opening == stated(directory, ["acme.USD"], zone, "2026-10-01", "2026-11-01") > 0
+        assert (
+            opening == stated(directory, ["acme.USD"], zone, f"{OCTOBER}-01", f"{NOVEMBER}-01") > 0
+        )
         assert closing == opening - spent
         assert table(page, "Unit prices")
         assert "Other calls" not in page
@@ -105,10 +111,10 @@ def test_an_old_call_has_its_prices_and_pages_survive_an_outage(directory):
         for path in paths[:3]:  # the ledger has pruned their quotes
             *meters, charged = table(visitor.page(path), "Charge")
             assert sum(steps(each[1]) for each in meters) == steps(charged[1])
-        spent = tile(visitor.page("/account", month="2026-11"), "Spent in")
+        spent = tile(visitor.page("/account", month=NOVEMBER), "Spent in")
         stop_nodes(ClusterLayout.open(directory))
-        page = visitor.get("/account", month="2026-11").text
+        page = visitor.get("/account", month=NOVEMBER).text
         assert "some figures are missing" in page
         assert tile(page, "Spent in") == spent
-        assert "some figures are missing" in visitor.get("/statement", month="2026-11").text
+        assert "some figures are missing" in visitor.get("/statement", month=NOVEMBER).text
         assert visitor.get(f"{paths[0]}/receipt").status_code == 503

@@ -1,13 +1,12 @@
 """Each release's gateway migrates, although its ledger was just restored and upgrades are killed.
 
-The shop of release 0.6.0 also opens, and is restored from its backup.
+The shops of 0.6.0 and later releases also open, and are restored from their backups.
 """
 
 import json
 import shutil
 import subprocess
 import sys
-import tarfile
 from contextlib import ExitStack, closing
 from decimal import Decimal
 from pathlib import Path
@@ -18,8 +17,8 @@ from anyio.from_thread import start_blocking_portal
 from tests.campaign.operator_actions import run
 from tests.cluster.shop_guide import Host, model_server, running_shop
 from tests.console.conftest import eventually
-from tests.external import data
 from tests.gateway.conftest import HELLO
+from tests.stored.unpacking import unpack
 
 from tallystick_gateway import Gateway, Settings
 from tallystick_gateway.store import audit_log, members, restore_checks
@@ -33,14 +32,12 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture
 def stack(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
     with ExitStack() as stack:
         yield stack
 
 
-def unpack(file, expected="expected.json"):
-    with tarfile.open(data.path(f"released/{file}.tar.xz")) as archive:
-        archive.extractall()
+def unpacked(name, expected="expected.json"):
+    unpack(name, Path())
     return json.loads(Path(expected).read_text())
 
 
@@ -88,7 +85,7 @@ def serve_model(stack, port):
 
 
 def test_the_gateway_of_0_3_0(stack):
-    api_key = unpack("84b1a3f7/shop", "calls.json")["api_key"]
+    api_key = unpacked("0.3.0-shop", "calls.json")["api_key"]
     serve_model(stack, 18515)
     Database(Path("ledger/gateway")).close()  # so that the kills hit the import of the key files
     url = migrate(stack, "ledger", "ledger/gateway", "ledger/keys", stride=4)
@@ -96,7 +93,7 @@ def test_the_gateway_of_0_3_0(stack):
 
 
 def test_the_hub_of_0_4_0(stack):
-    expected = unpack("8918299f/hub")
+    expected = unpacked("0.4.0-hub")
     url = migrate(stack, "tallystick-cluster", "gateway", "tallystick-cluster/keys")
     for name, before in expected["balances"].items():
         now = balance(url, expected["api_keys"][name])
@@ -106,7 +103,7 @@ def test_the_hub_of_0_4_0(stack):
 
 
 def test_the_shop_of_0_5_0(stack):
-    expected = unpack("0825e9d0/shop")
+    expected = unpacked("0.5.0-shop")
     try:
         run("cluster", "up", "--dir", "shop")
         run("key", "add", "auditor", "--scope", "audit", "-k", "operator", "-p", "shop")
@@ -123,9 +120,9 @@ def test_the_shop_of_0_5_0(stack):
     assert results == {"main": "0.0000045", "active": "0.0000045", "removed": 401}
 
 
-@pytest.fixture
-def expected(stack):
-    found = unpack("4fefe24e/shop-backup")
+@pytest.fixture(params=["0.6.0", "0.7.0"])
+def expected(stack, request):
+    found = unpacked(f"{request.param}-shop-backup")
     for port in ("model_port", "vendor_port"):
         serve_model(stack, found[port])
     return found
@@ -146,21 +143,24 @@ def check_shop(host, expected, url=""):
         assert call(url, api_keys[name], model or "m", user) == result, case
 
 
-def test_the_shop_of_0_6_0(stack, expected, tmp_path):
+@pytest.mark.parametrize("expected", ["0.6.0"], indirect=True)
+def test_a_later_shop_migrates(stack, expected, tmp_path):
     host = Host(tmp_path / "old")
     Path("shop").rename(host.shop)
     shutil.copytree("offline/keep", host.shop / "keep")
     check_shop(host, expected, migrate(stack, host.shop, host.shop / "gateway", "offline"))
 
 
-def test_the_shop_of_0_6_0_opens(expected, tmp_path):
+def test_a_later_shop_opens(expected, tmp_path):
     host = Host(tmp_path / "old")
     Path("shop").rename(host.shop)
     with running_shop(host.home, "--release"):
         check_shop(host, expected)
 
 
-def test_the_shop_of_0_6_0_is_restored_from_its_backup(expected, tmp_path):
+def test_a_later_shop_is_restored_from_its_backup(expected, tmp_path, monkeypatch):
+    # The restore takes the node's settings from the encrypted backup, which `unpack` cannot edit.
+    monkeypatch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
     old, new = Host(tmp_path / "old"), Host(tmp_path / "new")
     Path("shop").rename(old.shop)
     shutil.copytree("offline", new.shop / "keys")

@@ -2,15 +2,14 @@
 
 import asyncio
 import json
-import tarfile
 from decimal import Decimal
 from pathlib import Path
 
 import aiohttp
 import pytest
 from tests.campaign.operator_actions import run
-from tests.external import data
 from tests.gateway import fake_model
+from tests.stored.unpacking import unpack
 
 from tallystick import AsyncClient
 from tallystick_gateway import ApiKeys, Gateway, Settings
@@ -30,8 +29,7 @@ def saved(name):
 @pytest.fixture(scope="module", autouse=True)
 def released(tmp_path_factory):
     home = tmp_path_factory.mktemp("released")
-    with tarfile.open(data.path("released/8918299f/hub.tar.xz")) as archive:
-        archive.extractall(home)
+    unpack("0.4.0-hub", home)
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(home)
         try:

@@ -3,15 +3,14 @@
 import json
 import re
 import shutil
-import tarfile
 
 import httpx
 import pytest
 from tests.campaign.operator_actions import CommandError, run
 from tests.cluster.shop_guide import Host, model_server, running_shop
 from tests.console.conftest import eventually
-from tests.external import data
 from tests.gateway.conftest import HELLO
+from tests.stored.unpacking import unpack
 
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import Settings
@@ -20,8 +19,7 @@ pytestmark = pytest.mark.cluster
 
 
 def test_the_shop_credits_and_debits_once(tmp_path, monkeypatch):
-    with tarfile.open(data.path("released/0825e9d0/shop.tar.xz")) as archive:
-        archive.extractall(tmp_path)
+    unpack("0.5.0-shop", tmp_path)
     monkeypatch.chdir(tmp_path / "shop")
     credit = "top-up", "credit", "acme-gmbh", "5 USD", "--id"
     try:
@@ -40,8 +38,7 @@ def test_the_shop_credits_and_debits_once(tmp_path, monkeypatch):
 
 def test_the_shop_turns_on_its_backup_and_is_restored_with_its_old_keys(tmp_path):
     old, new, (listen,) = Host(tmp_path / "old"), Host(tmp_path / "new"), free_addresses(1)
-    with tarfile.open(data.path("released/0825e9d0/shop.tar.xz")) as archive:
-        archive.extractall(old.home)
+    unpack("0.5.0-shop", old.home)
     api_keys = re.findall(r"sk-tally-\w+", (old.home / "expected.json").read_text())
     shutil.copytree(old.shop / "keys", new.shop / "keys")
 

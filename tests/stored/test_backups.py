@@ -1,12 +1,11 @@
 """Backups that earlier releases wrote are verified, continued, and converted to archives."""
 
-import tarfile
 from pathlib import Path
 
 import pytest
 from tests.campaign.operator_actions import run
-from tests.external import data
 from tests.node.archive_tools import archive_once
+from tests.stored.unpacking import unpack
 
 from tallystick import Client
 from tallystick_node import limits
@@ -17,12 +16,11 @@ pytestmark = pytest.mark.cluster
 
 @pytest.mark.parametrize(
     ("file", "cluster"),
-    [("84b1a3f7/shop.tar.xz", "ledger"), ("8918299f/hub.tar.xz", "tallystick-cluster")],
+    [("0.3.0-shop", "ledger"), ("0.4.0-hub", "tallystick-cluster")],
     ids=["format 1", "format 2"],
 )
 def test_backup_becomes_an_archive(file, cluster, tmp_path, monkeypatch):
-    with tarfile.open(data.path(f"released/{file}")) as archive:
-        archive.extractall(tmp_path)
+    unpack(file, tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("TALLYSTICK_PROFILE", cluster)
     monkeypatch.setattr(limits, "EPOCH_RECORD_BITS", 4)

@@ -2,14 +2,13 @@
 
 import json
 import shutil
-import tarfile
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from tests.campaign.operator_actions import run
 from tests.cluster.nodes import until
-from tests.external import data
+from tests.stored.unpacking import unpack
 
 from tallystick import ArchiveUnavailable, Client
 from tallystick_ledger.results import Cause
@@ -24,10 +23,8 @@ DECIDE = ("--decide", "--yes", "-k", HOME / "keys/operator.key")
 
 @pytest.fixture
 def expected(tmp_path, monkeypatch):
-    with tarfile.open(data.path("released/0825e9d0/archived.tar.xz")) as packed:
-        packed.extractall(tmp_path)
+    unpack("0.5.0-archived", tmp_path)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
     return json.loads(Path("expected.json").read_text())
 
 

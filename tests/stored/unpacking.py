@@ -1,0 +1,40 @@
+"""Unpacks the data that a release wrote, so that it starts on any date."""
+
+import tarfile
+import time
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from tallystick_admin import pki
+
+DATA = Path(__file__).parent / "data"
+# Some tests move the clock forward by months. A certificate that outlasts them stays as it is.
+MIN_VALIDITY = timedelta(days=400)
+
+
+def unpack(name: str, directory: Path) -> None:
+    """Unpacks an archive such as `0.5.0-shop`, renews its certificates and allows its clock."""
+    (file,) = DATA.glob(f"{name}.tar.*")
+    with tarfile.open(file) as archive:
+        archive.extractall(directory, filter="data")
+    _renew_certificates(directory)
+    for settings in directory.rglob("node.toml"):
+        # Otherwise a node refuses to lead once its last block is more than a year old.
+        settings.write_text(f"{settings.read_text()}\n[raft]\nlead_with_any_clock = true\n")
+
+
+def _renew_certificates(directory: Path) -> None:
+    (key_file,) = directory.rglob(pki.CA_KEY_FILE)
+    authority, now_ns = pki.read_ca(key_file.parent), time.time_ns()
+    if _expires_soon(authority.certificate_pem):
+        name = pki._load_certificate(authority.certificate_pem).subject
+        authority = pki._build_ca(pki._load_key(authority.key_pem), name, now_ns)
+        for path in directory.rglob(pki.CA_CERTIFICATE_FILE):
+            path.write_bytes(authority.certificate_pem)
+    for path in directory.rglob(pki.NODE_CERTIFICATE_FILE):
+        if _expires_soon(old := path.read_bytes()):
+            path.write_bytes(pki.renew_node_certificate(authority, old, now_ns=now_ns))
+
+
+def _expires_soon(certificate_pem: bytes) -> bool:
+    return pki.expires_on(certificate_pem) < datetime.now(UTC).date() + MIN_VALIDITY
