@@ -20,7 +20,7 @@ from tallystick.base.blocking_calls import _iterate_blocking
 from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
-from tallystick_ledger.state_rows import HoldStatus
+from tallystick_ledger.state_rows import AccountRow, HoldStatus
 
 
 @pytest.fixture
@@ -55,6 +55,17 @@ def test_blocking_client_journals_holds_and_returns_capture_receipts(
         assert receipt is not None
     assert receipt is hold.capture_receipt
     assert client.accounts.balance(market.payee_account, signer=market.payee) == 4
+
+
+def test_rows_can_be_listed_inside_another_event_loop(shop: tuple[Market, Client]) -> None:
+    market, client = shop
+    expected = list(client.rows(AccountRow))
+
+    async def notebook_cell() -> list[AccountRow]:
+        return list(client.rows(AccountRow))
+
+    assert asyncio.run(notebook_cell()) == expected
+    assert market.payer_account in {row.account for row in expected}
 
 
 def test_every_public_method_has_a_blocking_equivalent() -> None:

@@ -613,7 +613,7 @@ class Holds(Resource):
         request = open_holds.list_request(account)
         asking = self._connection.read_context(signer, deadline_s)
         with suppress(ProtocolError):  # a node of an earlier release has no index of open holds
-            pages = read_pages(self._connection.reader, HoldRow, request, asking)
+            pages = read_pages(self._connection, HoldRow, request, asking)
             return open_holds.oldest_first([hold async for page in pages for hold in page])
         since_ns = 0
         if self._connection.genesis is not None:

@@ -13,10 +13,10 @@ from collections.abc import AsyncGenerator, Sequence
 from typing import TypeVar
 
 from tallystick import limits
+from tallystick.base.connection import Connection
 from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.pagination import Paged
-from tallystick.reading.read_requests import Reader
 from tallystick.resources.base import Resource
 from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import GET_ROWS
@@ -70,7 +70,7 @@ class Rows(Resource):
             options=ledger_pb2.ReadOptions(stale=stale),
         )
         asking = self._connection.read_context(signer, deadline_s)
-        return Paged(read_pages(self._connection.reader, kind, request, asking))
+        return Paged(read_pages(self._connection, kind, request, asking))
 
     async def get(
         self,
@@ -109,14 +109,14 @@ class Rows(Resource):
 
 
 async def read_pages(
-    reader: Reader,
+    connection: Connection,
     kind: type[_Row],
     request: ledger_pb2.GetRowsRequest,
     asking: tuple[SigningKey, float],
 ) -> AsyncGenerator[list[_Row], None]:
     """Yields the pages of a list. `asking` is the signing key and the timeout for each page."""
     while True:
-        answer = await reader.ask(GET_ROWS, request, *asking)
+        answer = await connection.reader.ask(GET_ROWS, request, *asking)
         yield [row for row in decode_rows(kind, answer) if row is not None]
         request.after = answer.next
         if not answer.next:
