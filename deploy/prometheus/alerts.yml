@@ -49,10 +49,7 @@ groups:
           summary: A node will soon lack the memory to restart.
           runbook: docs/operations/monitoring.md#memory-nearly-full
       - alert: TallystickQuotaNearlyFull
-        expr: |
-          max by (job, quota) (
-            tallystick_quota_used_ratio >= 0.8 or tallystick_quota_used_ratio{quota="open_holds"} >= 0.4
-          )
+        expr: max by (job, quota) (tallystick_quota_used_ratio{quota!="open_holds"}) >= 0.8
         labels: {severity: critical}
         annotations:
           summary: A principal has nearly used up a quota.
@@ -67,6 +64,24 @@ groups:
         annotations:
           summary: A principal will reach a quota within three days.
           runbook: docs/operations/monitoring.md#quota-nearly-full
+      - alert: TallystickQuotaHigh
+        expr: |
+          max by (job, quota) (
+            tallystick_quota_used_ratio{quota="idempotency_keys"} >= 0.5
+            or tallystick_quota_used_ratio{quota="open_holds"} >= 0.4
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A principal has many idempotency keys or open holds.
+          runbook: docs/operations/monitoring.md#quota-nearly-full
+      - alert: TallystickPoolExhausted
+        expr: increase(tallystick_pool_refusals_total{pool=~"connections|watches|health_watches"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A node keeps refusing connections or watches.
+          runbook: docs/operations/monitoring.md#pool-exhausted
       - alert: TallystickAlarm
         expr: increase(tallystick_alarms_total[10m]) > 0
         labels: {severity: warning}

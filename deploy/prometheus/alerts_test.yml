@@ -134,6 +134,36 @@ tests:
             exp_annotations:
               summary: A principal will reach a quota within three days.
               runbook: docs/operations/monitoring.md#quota-nearly-full
+  - name: TallystickQuotaHigh
+    interval: 30s
+    input_series:
+      - series: 'tallystick_quota_used_ratio{job="tallystick-node", instance="a", quota="open_holds"}'
+        values: 0.45x15
+      - series: 'tallystick_quota_used_ratio{job="tallystick-node", instance="a", quota="idempotency_keys"}'
+        values: 0.45x15
+    alert_rule_test:
+      - {alertname: TallystickQuotaHigh, eval_time: 4m}
+      - alertname: TallystickQuotaHigh
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, quota: open_holds}
+            exp_annotations:
+              summary: A principal has many idempotency keys or open holds.
+              runbook: docs/operations/monitoring.md#quota-nearly-full
+  - name: TallystickPoolExhausted
+    interval: 30s
+    input_series:
+      - series: 'tallystick_pool_refusals_total{job="tallystick-node", instance="a", pool="watches"}'
+        values: 0+1x30
+    alert_rule_test:
+      - {alertname: TallystickPoolExhausted, eval_time: 9m}
+      - alertname: TallystickPoolExhausted
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a, pool: watches}
+            exp_annotations:
+              summary: A node keeps refusing connections or watches.
+              runbook: docs/operations/monitoring.md#pool-exhausted
   - name: TallystickAlarm
     interval: 30s
     input_series:

@@ -127,6 +127,7 @@ def test_preferences_that_have_no_effect_are_problems(settings, preferred, probl
         ({"memory_bytes": 0, "memory_limit_bytes": 0}, []),
         ({"fullest_quotas": {"daily_log_bytes": Quota(80, 100)}}, ["80% of its quota of daily"]),
         ({"fullest_quotas": {"open_holds": Quota(45, 100)}}, ["45% of its quota of open holds"]),
+        ({"fullest_quotas": {"idempotency_keys": Quota(5, 10)}}, ["omit keys"]),
         ({"fullest_quotas": {"of_a_later_release": Quota(1, 100)}}, []),
     ],
 )

@@ -14,8 +14,8 @@ PrincipalName = Callable[[PrincipalId], str]
 
 # The same thresholds as in deploy/prometheus/alerts.yml.
 _NEARLY_FULL: Final = 0.8
-# Holds under mandates are refused at half the limit.
-_LOWER_THRESHOLDS: Final = {"open_holds": _NEARLY_FULL / 2}
+# Holds under mandates are refused at half the limit, and more keys need the operators' signatures.
+_LOWER_THRESHOLDS: Final = {"open_holds": 0.4, "idempotency_keys": 0.5}
 _DAY_S: Final = 86_400
 _DEADLINE_S: Final = 5.0
 _LARGEST_TABLES: Final = 6
@@ -25,8 +25,9 @@ _QUOTA_CURES: Final = {
         "`transfer_many`, or spread the load over more principals."
     ),
     "idempotency_keys": (
-        "Operators can raise the quota to a million keys for each day of retention with "
-        "`tallystick rules references DAYS`, or to any number with the SDK's "
+        "Its programs should omit keys that they do not need, as on most metered calls; the usage "
+        "falls as keys expire. To gain time, operators can allow a million keys for each day of "
+        "retention with `tallystick rules references DAYS`, or any number with the SDK's "
         "`rules.remember_references(days, cap=...)`. A million keys take 62 MB on every node."
     ),
     "open_holds": "Its payees must capture or release the holds that `tallystick hold list` shows.",
