@@ -30,6 +30,7 @@ from tallystick_cluster.layout import ClusterLayout, NodeAddress
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.directory_sync import owner_only_opener
+from tallystick_node.limits import PROGRESS_INTERVAL_S
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY
 from tallystick_node.portability import process_identity
 from tallystick_node.process_setup import launch_environment
@@ -40,6 +41,8 @@ LOG_FILE: Final = "node.log"
 LOG_TAIL_BYTES: Final = 2_000
 # Matches a node's exit message (tallystick_node's __main__.py and fatal_errors.py).
 _REASON: Final = re.compile(r"tallystick node(?: stops)?: (?P<why>.+)")
+# Matches the progress events of a start (tallystick_node's applying/replay.py).
+_LOADING: Final = re.compile("loading the snapshot|snapshot loaded|replaying the log")
 # A node rate-limits digests of a large state.
 DIGEST_TIMEOUT_S: Final = 30.0
 # Half the maximum that nodes accept, to allow for clock skew.
@@ -256,7 +259,8 @@ def _status_token(layout: ClusterLayout, request: bytes) -> bytes:
 def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | None = None) -> int:
     """Waits until the nodes agree on a leader, and returns the leader's Raft ID.
 
-    `nodes` is the number of nodes that must respond, and defaults to all.
+    `nodes` is the number of nodes that must respond, and defaults to all. The timeout does not run
+    while a node is loading its state.
 
     Raises:
         NodeFailedError: A node's process exited.
@@ -271,12 +275,24 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
         if len(statuses) >= wanted and len(leaders) == 1 and is_led:
             return leaders.pop()
         time.sleep(POLL_S)
+        if is_loading(layout):
+            deadline_s = time.monotonic() + timeout_s
     message = (
         f"no leader was elected within {timeout_s:.0f} s; see {LOG_FILE} in the node directories"
     )
     if expired := _expired_certificates(layout):
         message = f"certificates have expired; renew them with `tallystick node renew`: {expired}"
     raise NotReadyError(message)
+
+
+def is_loading(layout: ClusterLayout) -> bool:
+    """Returns whether a node has just logged progress in loading its state."""
+    for node in layout.nodes:
+        if _LOADING.search(log_tail(layout, node.raft_id).rpartition("\n")[2]):
+            logged_s = (layout.node_directory(node.raft_id) / LOG_FILE).stat().st_mtime
+            if abs(time.time() - logged_s) < 2 * PROGRESS_INTERVAL_S:
+                return True
+    return False
 
 
 def start_all(layout: ClusterLayout, timeout_s: float = 30.0) -> int:

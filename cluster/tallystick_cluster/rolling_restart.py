@@ -16,6 +16,7 @@ from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import (
     NodeState,
+    is_loading,
     log_tail,
     node_states,
     process_of,
@@ -76,7 +77,9 @@ def _wait_healthy(layout: ClusterLayout, timeout_s: float, restarted: Sequence[i
         missing = [state.raft_id for state in states if not _is_whole(state.status, committed)]
         if not missing and len(leaders) == 1:
             return leaders[0]
-        if time.monotonic() > deadline_s:
+        if is_loading(layout):
+            deadline_s = time.monotonic() + timeout_s
+        elif time.monotonic() > deadline_s:
             raise NotReadyError(_timeout_message(states, missing, timeout_s) + rest)
         committed = max((status.commit_index for status in statuses), default=None)
         time.sleep(POLL_S)

@@ -1,5 +1,9 @@
 """Replay at startup: rebuilds the state from the latest snapshot and the committed log."""
 
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 import structlog
 from tallystick_core import CheckpointError, Kernel, KernelStatus
 
@@ -14,6 +18,7 @@ from tallystick_node.limits import (
     HISTORY_CHUNK_RECORDS,
     PROGRESS_INTERVAL_S,
 )
+from tallystick_node.portability import resident_bytes
 from tallystick_node.storage import Store
 
 log = structlog.get_logger(__name__)
@@ -35,20 +40,10 @@ def rebuild_state(
     """
     kernel, applied = Kernel(genesis), 0
     store.index_operators(_operator_ids(kernel))
-    checkpoint = store.load_snapshot()
-    if checkpoint is None or checkpoint[0] < store.base_index:
-        log.info("no snapshot", replays=store.commit_index - store.base_index)
-    else:
-        try:
-            restored = Kernel.restore(genesis, checkpoint[1])
-        except CheckpointError as error:
-            log.warning("skipped a damaged snapshot", why=str(error), replays=store.commit_index)
-        else:
-            if _indexes_cover_snapshot(store, restored.status(), chunk_records):
-                kernel, applied = restored, checkpoint[0]
-                log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
-    if applied < store.base_index:
-        kernel, applied = _base_state(genesis, store)
+    with _logging_progress("loading the snapshot"):
+        kernel, applied = _newest_snapshot(genesis, store, chunk_records) or (kernel, applied)
+        if applied < store.base_index:
+            kernel, applied = _base_state(genesis, store)
     superseded_cards.save_of_snapshot(kernel, store)
     history = HistoryIndex(kernel, store, chunk_records=chunk_records, machine=machine)
     report_s = machine.monotonic_s() + PROGRESS_INTERVAL_S
@@ -61,6 +56,46 @@ def rebuild_state(
             history.on_applied(done.first_sequence + done.record_count)
         applied = index
     return kernel, applied, history
+
+
+@contextmanager
+def _logging_progress(event: str) -> Iterator[None]:
+    """Logs `event` regularly from another thread, with the memory that the process has filled."""
+    done = threading.Event()
+
+    def report() -> None:
+        elapsed_s = 0.0
+        while not done.wait(PROGRESS_INTERVAL_S):
+            elapsed_s += PROGRESS_INTERVAL_S
+            log.info(event, elapsed_s=elapsed_s, memory_mib=resident_bytes() >> 20)
+
+    thread = threading.Thread(target=report, name="progress", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
+def _newest_snapshot(genesis: bytes, store: Store, chunk_records: int) -> tuple[Kernel, int] | None:
+    """Returns the state and the log index of the newest snapshot, or None if it is not usable."""
+    if size_bytes := store.snapshot_bytes:
+        log.info("loading the snapshot", size_mib=size_bytes >> 20)
+    snapshot = store.load_snapshot()
+    if snapshot is None or snapshot[0] < store.base_index:
+        log.info("no snapshot", replays=store.commit_index - store.base_index)
+        return None
+    index, state = snapshot
+    try:
+        kernel = Kernel.restore(genesis, state)
+    except CheckpointError as error:
+        log.warning("skipped a damaged snapshot", why=str(error), replays=store.commit_index)
+        return None
+    if not _indexes_cover_snapshot(store, kernel.status(), chunk_records):
+        return None
+    log.info("snapshot loaded", index=index, replays=store.commit_index - index)
+    return kernel, index
 
 
 def _base_state(genesis: bytes, store: Store) -> tuple[Kernel, int]:
