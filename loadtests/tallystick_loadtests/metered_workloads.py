@@ -122,7 +122,7 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
             amount=INPUT_PRICE * tokens_in + OUTPUT_PRICE * tokens_out,
             card=card,
             model=NameId(offers.model),
-            usage=_build_usage(offers, tokens_in, tokens_out),
+            usage=build_usage(offers, tokens_in, tokens_out),
         ).encode(os.urandom(METER_RECORDS * NONCE_BYTES))
         for tokens_in, tokens_out in generator.choices(_trace(), k=MAX_RECORDS // METER_RECORDS)
     )
@@ -136,7 +136,7 @@ def _trace() -> tuple[tuple[int, int], ...]:
     return tuple((max(1, each.context_tokens), max(1, each.generated_tokens)) for each in usages)
 
 
-def _build_usage(offers: Offers, tokens_in: int, tokens_out: int) -> ServedUsage:
+def build_usage(offers: Offers, tokens_in: int, tokens_out: int) -> ServedUsage:
     lines = zip(offers.meters, (tokens_in, tokens_out), strict=True)
     return ServedUsage(lines=tuple(sorted((NameId(meter), count) for meter, count in lines)))
 

@@ -70,15 +70,17 @@ def pack_messages(envelopes: Iterable[bytes]) -> Iterator[bytes]:
 
 def apply_plan(kernel: Kernel, plan: Plan) -> None:
     for message in (message for group in plan.groups for message in pack_messages(group)):
-        envelopes = len(header_digests(message))
-        records = (len(message) - 256 * envelopes) // 128
-        status = kernel.status()
-        block = build_block(
-            [message],
-            timestamp_ns=max(time.time_ns(), status.min_next_timestamp_ns),
-            first_sequence=status.next_sequence,
-            rules_version=status.rules_version,
-            envelope_count=envelopes,
-            record_count=records,
-        )
-        kernel.apply(block)
+        kernel.apply(next_block(kernel, message, time.time_ns()))
+
+
+def next_block(kernel: Kernel, message: bytes, now_ns: int) -> bytes:
+    """Builds the block that continues a kernel's log with one message."""
+    envelopes, status = len(header_digests(message)), kernel.status()
+    return build_block(
+        [message],
+        timestamp_ns=max(now_ns, status.min_next_timestamp_ns),
+        first_sequence=status.next_sequence,
+        rules_version=status.rules_version,
+        envelope_count=envelopes,
+        record_count=(len(message) - 256 * envelopes) // 128,
+    )

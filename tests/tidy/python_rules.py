@@ -100,7 +100,7 @@ FOLDER_LAYERS: Final = {
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """
         * distance drivers session concurrency report history growth swarm run rate_sweep baselines
-        options gateway bench
+        options gateway scaling bench
     """,
     "tallystick.cli": "support * commands",
     "tallystick.prices": "data * adapters",
