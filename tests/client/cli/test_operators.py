@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import typer
@@ -424,13 +425,16 @@ def test_a_shorter_retention_keeps_the_cap(run: Run, cluster: FakeCluster) -> No
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 @pytest.mark.usefixtures("long_retention")
 def test_a_proposal_with_a_lower_cap_is_completed_only_by_name(
-    run: Run, cluster: FakeCluster
+    run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with Client.from_profile() as client:
         client.rules.remember_references(2, cap=2_000_000)  # as release 0.7.0 proposes it
         (lower,) = client.orders()
-    assert "Not in force yet" in run("rules", "references", "2", "-k", "second").out
-    run("proposal", "sign", lower.name, "-k", "second")
+    assert lower.name in run("rules", "references", "2", "-k", "second").out
+    read_quotas = AsyncMock()
+    read_quotas.return_value.idempotency_keys.limit = 100_000_000
+    monkeypatch.setattr("tallystick.resources.principals.read_quotas", read_quotas)
+    assert "lowers the cap" in run("proposal", "sign", lower.name, "-k", "second").err
     assert cluster.ledger.state.reference_retention().cap == 2_000_000
 
 

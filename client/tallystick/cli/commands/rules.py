@@ -16,6 +16,7 @@ from tallystick.cli.support.options import (
 )
 from tallystick.cli.support.output import Report, Table, json_fields
 from tallystick.cli.support.pending_votes import summarize
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.proposals import propose
 from tallystick.cli.support.providers import Providers
 from tallystick.cli.support.session import Session
@@ -24,7 +25,8 @@ from tallystick.reading.powers import Powers
 from tallystick.resources.rules import NONE_LOST, Lost, RulesState
 from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_OPERATORS
-from tallystick_ledger.records import Approval, Quorum, Scope
+from tallystick_ledger.records import Approval, Quorum, ReferenceWindow, Scope
+from tallystick_ledger.time_zones import DAY_NS
 
 _NEEDS_NEW_RELEASE: Final = (
     "After this upgrade, `backup`, `audit`, `restore` and every program that reads the history of "
@@ -116,8 +118,15 @@ def references(
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.rules.remember_references(days)
+        pending = try_read(opened.client.orders, []) if receipt.missing_signatures else []
+    # An earlier release may have proposed the same period with a lower cap.
+    facts = [
+        (f"proposal with cap {each.record.cap:,}", each.name)
+        for each in pending
+        if isinstance(each.record, ReferenceWindow) and each.record.window_ns == days * DAY_NS
+    ]
     done = f"Idempotency keys are now kept for {counted(days, 'day')}."
-    options.signed(receipt, done, days=days)
+    options.signed(receipt, done, facts, days=days)
 
 
 @app.command()

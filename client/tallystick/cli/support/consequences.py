@@ -14,7 +14,16 @@ from tallystick.cli.support.proposals import describe
 from tallystick.cli.support.providers import Providers
 from tallystick.texts.escaping import for_terminal
 from tallystick_ledger.ids import PrincipalId, PublicKey
-from tallystick_ledger.records import Key, KeyOperation, Principal, Quorum, Raw, Record, Scope
+from tallystick_ledger.records import (
+    Key,
+    KeyOperation,
+    Principal,
+    Quorum,
+    Raw,
+    Record,
+    ReferenceWindow,
+    Scope,
+)
 
 _Records = Sequence[Record | Raw]
 _Votes = dict[PublicKey, PrincipalId]  # the operator of each OPERATE key
@@ -55,6 +64,7 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
     if (count, quorum) != (len(powers.operators), powers.quorum):
         warnings += quorum_warnings(count, quorum)
     warnings += minority_warnings(count, quorum, len(powers.operators))
+    warnings += _lower_caps(providers, records)
     warnings += _genesis_warnings(providers, before, after, quorum)
     warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
     for key in sorted(after.keys() - before.keys()):
@@ -74,6 +84,18 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
                 "`tallystick provider remove` revokes all of a provider's keys."
             )
     return warnings
+
+
+def _lower_caps(providers: Providers, records: _Records) -> Iterator[str]:
+    for cap in (each.cap for each in records if isinstance(each, ReferenceWindow)):
+        quotas = try_read(providers.opened.client.principals.quotas, None)
+        in_force = quotas.idempotency_keys.limit if quotas else 0  # older nodes do not report it
+        if cap < in_force:
+            yield (
+                f"This lowers the cap on idempotency keys from {in_force:,} to {cap:,} at once. A "
+                "payer that has more cannot use a new key until its old keys expire. "
+                "`tallystick rules references DAYS` keeps the cap."
+            )
 
 
 def _apply(records: _Records, votes: _Votes, quorum: int) -> tuple[_Votes, int]:
