@@ -7,7 +7,7 @@ It compares states, so running it again after any interruption is safe. ADR 0033
 2. Otherwise the ledger wins, so that an owner's own change and a newer value survive.
 3. A change that widens access is sent only if the ledger still has the value that it replaced, and
    the database has not been restored since. Registering a key widens access.
-4. Where it cannot know, the narrower value stays, and that is a problem.
+4. If a lost change may not be the latest, the narrower value stays, and that is a problem.
 5. What no available key can sign is a problem.
 6. A lost rotation is repeated as a rotation, so that what a member has spent keeps counting.
 

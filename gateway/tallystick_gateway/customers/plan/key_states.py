@@ -13,6 +13,9 @@ The first row that applies gives the state. ADR 0033 defines the terms, and has 
 |                 | the ledger has the key, revoked or expired                 | REVOKED    |
 |                 | its registration was confirmed, and survived all restores  | EVICTED    |
 |                 | otherwise                                                  | LOST       |
+
+Two marks make a key due for retirement. `is_retiring` is a request, which the next plan clears.
+`wanted.is_retired` lasts until an unmanaged member returns, in case a restore revives its key.
 """
 
 from enum import Enum, auto

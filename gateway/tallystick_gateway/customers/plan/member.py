@@ -2,6 +2,9 @@
 
 Each function returns the row to store. It changes only the member's keys and budget: whether the
 member is active is the caller's to change.
+
+A row's `spend_key` is its newest key, and `seeds` has the secrets of that key and of earlier ones.
+The budget's limits are on `first_key`, also after rotations have revoked that key.
 """
 
 from dataclasses import replace
@@ -101,7 +104,7 @@ class _MemberPlan:
         return member.with_wanted(wanted)
 
     def register(self, member: Member, owner: Signer, anchor: str) -> Member:
-        """Registers a key: under the anchor that has its budget, or else with that budget."""
+        """Registers a key: under the anchor, where its limits still apply, or with new limits."""
         builder = self.builder
         if not self._can_register_stored_key(member):
             member = member.with_next_key(self.means.new_key(f"next {member.id}"))
@@ -291,7 +294,10 @@ class _WithoutActiveKey(_MemberPlan):
         return self._plan_only_budget(member)
 
     def _plan_lost(self, member: Member) -> Member:
-        """Registers the stored key again, unless that could widen access (rule 3)."""
+        """Registers the row's key, unless that could widen access (rule 3).
+
+        `_skip_retiring_key` has already replaced a managed member's key that was to be retired.
+        """
         if self.builder.owner and self.means.reuses_keys and self._knows_budget(member):
             return self._register_again(member, self.builder.owner)
         self._report(ProblemKind.STOPPED if self.is_managed else ProblemKind.PAYER_LOST, member)
@@ -323,5 +329,5 @@ def _unregistered(member: Member) -> Member:
     """Keeps the confirmation of this plan from counting as the registration of a member's key."""
     wanted = member.wanted
     if wanted.cursor == PENDING:
-        wanted = replace(wanted, cursor=Cursor.at(LATEST))
+        wanted = replace(wanted, cursor=Cursor.at(LATEST))  # any later restore discards it
     return member.with_wanted(wanted)

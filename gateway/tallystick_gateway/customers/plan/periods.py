@@ -75,6 +75,7 @@ def _settle_period(
     kept = tuple(each for each in changes if each not in lost)
     in_force = amount_of(row)
     zone = row.zone.hex() if row else ""
+    # The ledger's value. Like every new change, it is PENDING until the rows are confirmed.
     adopted = Change(in_force, kept[-1].amount if kept else None, zone, restores.restored_at)
     if not changes:
         return (adopted,) if row else ()
