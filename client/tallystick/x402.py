@@ -43,6 +43,7 @@ from tallystick_ledger.encoding.validation import check_envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     NO_ID,
+    NS_PER_S,
     AccountId,
     CardId,
     HoldId,
@@ -61,7 +62,6 @@ from tallystick_ledger.records import CardTerms, Overrun, Reserve, decode
 _SCHEME: Final = "upto"
 _NETWORK_DIGITS: Final = 32  # the maximum that CAIP-2 allows
 _LONGEST_HOLD_S: Final = 3_600  # limits how long an unresponsive gateway can tie up funds
-_NS_PER_S: Final = 1_000_000_000
 # A RESERVE with a full quote is 4 kB, and clients also echo the offer.
 _MAX_HEADER_CHARACTERS: Final = 16 << 10
 _ANY_LIFETIME_NS: Final = 2**64  # the ledger checks it
@@ -285,7 +285,7 @@ class X402Scheme:
             raise InvalidArgument(f"Invalid x402 offer: {error!r}.") from error
         priced_by = QuoteId(NO_ID) if quote is None else quote.id
         terms = build(CardTerms, CardId(card), *names, overrun=Overrun.CAP, quote=priced_by)
-        until_ns = TimestampNs(id_time_ns(draft.envelope_id) + life_s * _NS_PER_S)
+        until_ns = TimestampNs(id_time_ns(draft.envelope_id) + life_s * NS_PER_S)
         signed = None if quote is None else quote.signed
         accounts = self._account, AccountId(payee)
         draft.add(build(Reserve, *accounts, maximum, until_ns, terms=terms, quote=signed))

@@ -12,15 +12,14 @@ from typing import Final, Self
 
 from tallystick_ledger import limits, rules
 from tallystick_ledger.errors import FieldError, GenesisError
-from tallystick_ledger.ids import LedgerId, PublicKey, require_length, require_uint
+from tallystick_ledger.ids import NS_PER_S, LedgerId, PublicKey, require_length, require_uint
 from tallystick_ledger.signing import keys
 
 MAGIC: Final = b"TSG1"
 FORMAT_VERSION: Final = 1
 RULES_VERSION: Final = rules.FIRST
 
-_SECOND_NS: Final = 1_000_000_000
-_DAY_NS: Final = 86_400 * _SECOND_NS
+_DAY_NS: Final = 86_400 * NS_PER_S
 
 # magic, format, rules, random, origin, lifetime, reference window, quorum, operators, nodes, caps:
 # live ids, accounts, holds, keys, names; hold lifetime, hold retention; predecessor: ledger id,
@@ -132,10 +131,10 @@ class Genesis:
     operators: Sequence[PublicKey]
     nodes: Sequence[GenesisNode]
     operator_quorum: int = 1
-    max_lifetime_ns: int = 600 * _SECOND_NS
+    max_lifetime_ns: int = 600 * NS_PER_S
     reference_window_ns: int = _DAY_NS
     hold_max_lifetime_ns: int = 7 * _DAY_NS
-    hold_retention_ns: int = 3600 * _SECOND_NS
+    hold_retention_ns: int = 3600 * NS_PER_S
     caps: Caps = field(default_factory=Caps)
     predecessor: Predecessor | None = None
     rules_version: int = RULES_VERSION

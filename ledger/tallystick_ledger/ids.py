@@ -43,6 +43,7 @@ ZONE_DOMAIN: Final = b"tallystick/zone/v1\0"
 NO_ID: Final = bytes(limits.ID_BYTES)
 NO_KEY: Final = PublicKey(bytes(limits.KEY_BYTES))
 
+NS_PER_S: Final = 1_000_000_000
 _NS_PER_MS: Final = 1_000_000
 _ID_TIME_BYTES: Final = limits.ID_BYTES - limits.ID_RANDOM_BYTES
 _ID_RANDOM_BITS: Final = 8 * limits.ID_RANDOM_BYTES

@@ -19,6 +19,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick_ledger import limits
 from tallystick_ledger.errors import LedgerError, RecordError
 from tallystick_ledger.ids import (
+    NS_PER_S,
     EnvelopeId,
     LedgerId,
     TimestampNs,
@@ -28,7 +29,6 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.records import Raw, Record, head_fields
 
 _NS_PER_MS: Final = 1_000_000
-_NS_PER_S: Final = 1_000_000_000
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -74,7 +74,7 @@ class Draft:
         self.envelope_id: EnvelopeId = new_envelope_id(
             now_ms, self._random_bytes(limits.ID_RANDOM_BYTES)
         )
-        self.valid_until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
+        self.valid_until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * NS_PER_S))
         self._parts: list[bytes] = []
         self._record_count = 0
 
@@ -182,7 +182,7 @@ def unsigned_fast_path(
     """Builds an unsigned single-record envelope, as a fast path that skips `Draft`."""
     now_ms = time.now_ns() // _NS_PER_MS
     envelope_id = new_envelope_id(now_ms, time.random_bytes(limits.ID_RANDOM_BYTES))
-    until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
+    until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * NS_PER_S))
     nonce_bytes = record.nonce_bytes
     records = record.encode(time.random_bytes(nonce_bytes) if nonce_bytes else b"")
     wanted = (signer.key, ledger_id, envelope_id, until_ns, records, False)

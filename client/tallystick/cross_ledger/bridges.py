@@ -18,7 +18,6 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final
 
 from tallystick import limits
 from tallystick.base.connection import Connection
@@ -51,11 +50,9 @@ from tallystick.resources.payments import Payments
 from tallystick.resources.proofs import Proofs
 from tallystick.resources.units import Units
 from tallystick.transport.retry import TimeLeft
-from tallystick_ledger.ids import AccountId, Amount, HoldId, UnitId
+from tallystick_ledger.ids import NS_PER_S, AccountId, Amount, HoldId, UnitId
 from tallystick_ledger.records import Destination, Kind, Reserve
 from tallystick_ledger.signing.keys import SigningKey
-
-_NS_PER_S: Final = 1_000_000_000
 
 
 class Bridges(Resource):
@@ -218,7 +215,7 @@ class Bridges(Resource):
                 "patience_s must be at least 1 second, and most_held_s must be positive."
             )
         if genesis := self._connection.genesis:
-            longest_s = genesis.hold_max_lifetime_ns / _NS_PER_S
+            longest_s = genesis.hold_max_lifetime_ns / NS_PER_S
             most_held_s = min(most_held_s, longest_s)
         highest = None if at_most is None else require_amount(at_most)
         wish = RouteRequest(

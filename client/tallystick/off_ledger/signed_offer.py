@@ -10,14 +10,13 @@ from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument, InvalidQuote
 from tallystick.keys.keyfile import Signer
 from tallystick_ledger import limits
-from tallystick_ledger.ids import LedgerId, QuoteId, Signature, TimestampNs
+from tallystick_ledger.ids import NS_PER_S, LedgerId, QuoteId, Signature, TimestampNs
 from tallystick_ledger.records import SignedExchange, SignedQuote
 from tallystick_ledger.signing.keys import SigningKey, is_valid_signature
 
 FORMAT_VERSION: Final = 1
 _HEAD: Final = struct.Struct("<4sHH32s")  # magic, version, reserved; ledger
 _NO_SIGNATURE: Final = Signature(bytes(limits.SIGNATURE_BYTES))
-_NS_PER_S: Final = 1_000_000_000
 _Signed = TypeVar("_Signed", SignedQuote, SignedExchange)
 
 
@@ -112,4 +111,4 @@ def end_of(
         return not_after_ns
     if valid_for_s is None:
         raise InvalidArgument("A quote requires an expiry time.", advice="Pass valid_for_s.")
-    return TimestampNs(environment.now_ns() + int(valid_for_s * _NS_PER_S))
+    return TimestampNs(environment.now_ns() + int(valid_for_s * NS_PER_S))

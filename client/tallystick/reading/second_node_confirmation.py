@@ -60,7 +60,7 @@ from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.cited_payments import CITING_KINDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
-from tallystick_ledger.ids import PrincipalId, PublicKey
+from tallystick_ledger.ids import NS_PER_S, PrincipalId, PublicKey
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES, ENVELOPE_PREFIX_BYTES, RECORD_BYTES
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.time_zones import DAY_NS
@@ -69,7 +69,6 @@ from tallystick_proto.v1 import ledger_pb2
 _SIGNER: Final = HEADER.slice_of("signer")
 _KIND: Final = struct.Struct("<H")
 _Fact = TypeVar("_Fact", bound=Hashable)
-_NS_PER_S: Final = 1_000_000_000
 _UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
 # in a node's message when clock skew invalidates a token
 CLOCKS_DIFFER: Final = "token is not good"
@@ -401,7 +400,7 @@ class Confirmer:
 
 
 def _utc_text(time_ns: int) -> str:
-    return f"{datetime.fromtimestamp(time_ns // _NS_PER_S, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    return f"{datetime.fromtimestamp(time_ns // NS_PER_S, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def _is_consistent(denied: AccessDenied, verdict: Verdict) -> bool:

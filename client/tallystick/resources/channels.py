@@ -32,7 +32,7 @@ from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.results import Receipt, RecordResult
 from tallystick_ledger.encoding import bulk
-from tallystick_ledger.ids import AccountId, ChannelId, LedgerId, object_id
+from tallystick_ledger.ids import NS_PER_S, AccountId, ChannelId, LedgerId, object_id
 from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Channel as ChannelRecord
 from tallystick_ledger.records import ChannelClose, Key, KeyOperation, Scope, TopUp
@@ -41,7 +41,6 @@ from tallystick_ledger.state_rows import ChannelRow, ChannelStatus
 from tallystick_proto.v1 import ledger_pb2
 
 DEFAULT_CHALLENGE_S: Final = 3_600.0
-_NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +174,7 @@ class Channels(Resource):
             payer_account,
             payee_account,
             require_amount(deposit),
-            int(challenge_s * _NS_PER_S),
+            int(challenge_s * NS_PER_S),
             key.public_key,
             reference_number(reference),
             unique,

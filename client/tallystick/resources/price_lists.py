@@ -33,11 +33,10 @@ from tallystick.resources.confirmed_reads import learn_unit
 from tallystick.resources.names import Names
 from tallystick.texts.id_resolution import Party
 from tallystick.texts.name_validation import each_text
-from tallystick_ledger.ids import NO_ID, CardId, NameId, TimestampNs, UnitId
+from tallystick_ledger.ids import NO_ID, NS_PER_S, CardId, NameId, TimestampNs, UnitId
 from tallystick_ledger.records import NameKind
 
 NO_CARD: Final = CardId(NO_ID)
-_NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +190,7 @@ class _PriceListPublisher:
         for card, listed in zip(cards, translated, strict=True):
             then = self
             if card is not cards[0]:
-                left_s = (card.effective_from_ns - self.connection.time_in(0)) / _NS_PER_S
+                left_s = (card.effective_from_ns - self.connection.time_in(0)) / NS_PER_S
                 then = replace(self, seconds=max(self.seconds, left_s), supersedes=NO_CARD)
             for each, part in zip(listed, parts, strict=True):
                 made.append(await then.publish(each, part, mark))

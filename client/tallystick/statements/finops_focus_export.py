@@ -32,7 +32,7 @@ from tallystick.reading.posting import Posting, Side
 from tallystick.statements.csv_files import Reader, write_rows
 from tallystick.statements.export_rows import NOBODY, NOTHING, Exported, Row, decimal_text
 from tallystick.texts.timestamps import format_instant, in_zone, month_of, start_of
-from tallystick_ledger.ids import SequenceNumber
+from tallystick_ledger.ids import NS_PER_S, SequenceNumber
 
 _CHARGES: Final = {
     "CAPTURE": "Captured from hold",
@@ -45,7 +45,6 @@ _CORRECTIONS: Final = {
     "DISPUTE": "Given back by record",
     "REPRICE": "Priced again by record",
 }
-_NS_PER_S: Final = 1_000_000_000
 _LATEST: Final = 2**64 - 1  # a sentinel above every real sequence number
 # The ISO 4217 codes that the public FOCUS validator accepts.
 CURRENCIES: Final = frozenset(
@@ -157,7 +156,7 @@ def focus_row(
         else None,
         "ChargeDescription": f"{what} {by or posting.sequence}",
         "ChargeFrequency": "Usage-Based",
-        "ChargePeriodEnd": _format_timestamp(start_ns + _NS_PER_S),
+        "ChargePeriodEnd": _format_timestamp(start_ns + NS_PER_S),
         "ChargePeriodStart": _format_timestamp(start_ns),
         "ContractedCost": cost,
         "EffectiveCost": cost,

@@ -19,10 +19,9 @@ from typing import Final
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.time_zones import time_zone
-from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.ids import NS_PER_S, TimestampNs
 
 LAST_NS: Final = 2**63 - 1  # the year 2262; later dates, often used for "never", are clamped
-_NS_PER_S: Final = 1_000_000_000
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - local times are counted from it, too
 _INSTANT: Final = re.compile(
     r"""
@@ -73,7 +72,7 @@ def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
     seconds = since.days * 86_400 + since.seconds
     if seconds < 0:
         raise InvalidArgument(f"Invalid date: {text!r} is before 1970.", advice=_ADVICE)
-    return TimestampNs(min(seconds * _NS_PER_S + int(found["fraction"].ljust(9, "0")), LAST_NS))
+    return TimestampNs(min(seconds * NS_PER_S + int(found["fraction"].ljust(9, "0")), LAST_NS))
 
 
 def parse_zone(name: str) -> tzinfo:
@@ -98,7 +97,7 @@ def format_instant(at_ns: int, zone: tzinfo = UTC, form: str = "%Y-%m-%d %H:%M:%
 
 def in_zone(at_ns: int, zone: tzinfo = UTC) -> datetime:
     """Converts a timestamp to a datetime in `zone`, truncated to whole seconds."""
-    return (_EPOCH.replace(tzinfo=UTC) + timedelta(seconds=at_ns // _NS_PER_S)).astimezone(zone)
+    return (_EPOCH.replace(tzinfo=UTC) + timedelta(seconds=at_ns // NS_PER_S)).astimezone(zone)
 
 
 @lru_cache(1_024)

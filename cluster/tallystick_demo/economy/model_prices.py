@@ -20,15 +20,15 @@ from tallystick.prices import (
     bundled_book,
 )
 from tallystick_demo.data.request_traces import Trace
+from tallystick_ledger.ids import NS_PER_S
 
 MINUTES_PER_DAY: Final = 1_440
-_NS_PER_S: Final = 1_000_000_000
 # Start of DeepSeek's off-peak window in the catalog, in minutes after midnight UTC.
 OFF_PEAK_MINUTE: Final = 16 * 60 + 30
 
 
 def _date_ns(year: int, month: int, day: int) -> int:
-    return int(datetime(year, month, day, tzinfo=UTC).timestamp()) * _NS_PER_S
+    return int(datetime(year, month, day, tzinfo=UTC).timestamp()) * NS_PER_S
 
 
 # Catalog lookup dates. They are fixed so that runs are reproducible.

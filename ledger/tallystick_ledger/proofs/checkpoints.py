@@ -25,14 +25,13 @@ from tallystick_ledger import limits
 from tallystick_ledger.errors import FieldError, ProofError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.ids import require_length, require_uint
+from tallystick_ledger.ids import NS_PER_S, require_length, require_uint
 from tallystick_ledger.proofs.merkle import EMPTY_ROOT
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, to_base64
 from tallystick_ledger.signing.keys import SigningKey
 
 _LINES: Final = 3
 _STAMP_BYTES: Final = 8  # the timestamp that precedes a cosignature
-_NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +169,7 @@ def sign(
     text = Checkpoint(origin_of(genesis), *tree).encode()
     ledger_key, own_cosigner_key = signing_keys
     published = log_key(genesis, node).sign(text, ledger_key)
-    time_s = log_time_ns // _NS_PER_S
+    time_s = log_time_ns // NS_PER_S
     cosigned = cosigner_key(genesis, node).sign(text, own_cosigner_key, time_s)
     return Note(text, (published, cosigned))
 

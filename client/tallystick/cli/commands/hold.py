@@ -18,10 +18,9 @@ from tallystick.cli.support.output import (
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.record_fields import record_json
 from tallystick.errors import LookupFailed
+from tallystick_ledger.ids import NS_PER_S
 
 list_app = typer.Typer(no_args_is_help=True, help="List the open holds of an account.")
-
-_NS_PER_S = 1_000_000_000
 
 
 @list_app.callback()
@@ -73,8 +72,8 @@ def list_holds(
             **json_fields(row, "hold payer=payer_account payee=payee_account"),
             **json_amounts(row, "maximum captured rest"),
             **json_fields(row, "created_at_ns expires_at_ns"),
-            "age_s": (now_ns - row.created_at_ns) // _NS_PER_S,
-            "expires_in_s": (row.expires_at_ns - now_ns) // _NS_PER_S,
+            "age_s": (now_ns - row.created_at_ns) // NS_PER_S,
+            "expires_in_s": (row.expires_at_ns - now_ns) // NS_PER_S,
             "destination": record_json(destinations.get(row.hold)) or None,
         }
         for row in rows

@@ -36,7 +36,7 @@ from tallystick.keys.protected import AgentKey, EncryptedKey, new_passphrase
 from tallystick.keys.ssh_agent import parse_public_key
 from tallystick.profile import KEYS_DIRECTORY, find_key
 from tallystick.texts.text_files import read_text
-from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.ids import NS_PER_S, TimestampNs
 from tallystick_ledger.limits import MIN_RECOVERY_NS, SEED_BYTES
 from tallystick_ledger.records import Key, KeyOperation, Scope
 from tallystick_ledger.signing.keys import SigningKey
@@ -47,8 +47,7 @@ app = typer.Typer(
 )
 
 _IN_AGENT = "signs through ssh-agent"
-_NS_PER_S = 1_000_000_000
-_NS_PER_DAY = 24 * 60 * 60 * _NS_PER_S
+_NS_PER_DAY = 24 * 60 * 60 * NS_PER_S
 
 _KeyFile = Annotated[
     Path | None,

@@ -4,9 +4,9 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from tallystick.texts.timestamps import format_instant
+from tallystick_ledger.ids import NS_PER_S
 
-_SECOND_NS: Final = 1_000_000_000
-_DAY_NS: Final = 86_400 * _SECOND_NS
+_DAY_NS: Final = 86_400 * NS_PER_S
 
 
 def counted(count: int, noun: str) -> str:
@@ -27,7 +27,7 @@ def span(count: float, noun: str) -> str:
 def format_duration(length_ns: int) -> str:
     """Formats a duration in days if it is a whole number of days, else in seconds."""
     days, rest_ns = divmod(length_ns, _DAY_NS)
-    return f"{length_ns / _SECOND_NS:g} s" if rest_ns or not days else span(days, "day")
+    return f"{length_ns / NS_PER_S:g} s" if rest_ns or not days else span(days, "day")
 
 
 def moment(at_ns: int) -> str:
