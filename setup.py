@@ -5,6 +5,7 @@ Linux, Cargo or a C linker installs a pure Python wheel. `TALLYSTICK_CORE` overr
 fails the installation if the extension cannot be compiled, and `no` skips it.
 """
 
+import json
 import os
 import re
 import shutil
@@ -13,6 +14,7 @@ import sys
 import sysconfig
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from setuptools import setup
 from setuptools.errors import CompileError
@@ -20,6 +22,8 @@ from setuptools_rust import RustExtension, build_rust
 
 RUNS_NODES = sys.platform == "linux"
 QUICK_SIGNING_FROM = (1, 89)
+CARGO = os.environ.get("CARGO", "cargo")  # Same lookup as setuptools-rust.
+LICENSE_FILE = re.compile("licen[cs]e|copying|copyright|notice", re.IGNORECASE)
 ADVICE = """\
 The Rust part of Tallystick could not be compiled; cargo gives the reason above.
 Only nodes need it: to install the SDK without it, set TALLYSTICK_CORE=no."""
@@ -39,13 +43,48 @@ class BuildCore(build_rust):
             super().run()
         except Exception as error:
             raise CompileError(f"{error}\n\n{ADVICE}") from error
+        if not self.inplace:
+            package = Path(self.get_finalized_command("build_ext").build_lib, "tallystick_core")
+            (package / "LICENSES-crates.txt").write_text(crate_licenses(), encoding="utf-8")
+
+
+def crate_licenses() -> str:
+    """Returns the licenses of the crates in the extension, which require a copy beside binaries."""
+    sections = ["The extension in this folder was compiled from these Rust crates."]
+    first_users: dict[str, str] = {}
+    for crate in linked_crates():
+        name = f"{crate['name']} {crate['version']}"
+        sections.append(f"=== {name}: {crate['license']}")
+        for path in sorted(Path(crate["manifest_path"]).parent.iterdir()):
+            if path.is_file() and LICENSE_FILE.match(path.name):
+                text = path.read_text(encoding="utf-8", errors="replace").strip()
+                first = first_users.setdefault(text, name)
+                sections.append(text if first == name else f"{path.name}: as for {first}.")
+    return "\n\n".join(sections) + "\n"
+
+
+def linked_crates() -> list[dict[str, Any]]:
+    """Returns Cargo's description of each crate of other authors, without build and test tools."""
+    rustc = subprocess.check_output([os.environ.get("RUSTC", "rustc"), "-vV"], text=True)
+    platform = os.environ.get("CARGO_BUILD_TARGET") or rustc.partition("host: ")[2].split()[0]
+    command = [CARGO, "metadata", "--locked", "--format-version", "1"]
+    command += ["--manifest-path", "core/Cargo.toml", "--features", ",".join(features())]
+    metadata = json.loads(subprocess.check_output([*command, "--filter-platform", platform]))
+    dependencies = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
+    linked, pending = set(), [metadata["resolve"]["root"]]
+    while pending:
+        for dependency in dependencies[pending.pop()]:
+            is_normal = any(each["kind"] is None for each in dependency["dep_kinds"])
+            if is_normal and dependency["pkg"] not in linked:
+                linked.add(dependency["pkg"])
+                pending.append(dependency["pkg"])
+    return [each for each in metadata["packages"] if each["id"] in linked and each["source"]]
 
 
 def cargo_version() -> tuple[int, ...]:
     """Returns Cargo's (major, minor) version, or an empty tuple if it cannot be run."""
-    cargo = os.environ.get("CARGO", "cargo")  # Same lookup as setuptools-rust.
     try:
-        said = subprocess.run([cargo, "--version"], check=True, capture_output=True).stdout
+        said = subprocess.run([CARGO, "--version"], check=True, capture_output=True).stdout
     except (OSError, subprocess.CalledProcessError):
         return ()
     found = re.search(rb"(\d+)\.(\d+)", said)

@@ -16,7 +16,9 @@ if "--version" in sys.argv:
     sys.exit(print("cargo VERSION"))
 manifest = str(pathlib.Path(sys.argv[sys.argv.index("--manifest-path") + 1]).resolve())
 if "metadata" in sys.argv:
-    sys.exit(print(json.dumps({{"packages": [{{"id": "core", "manifest_path": manifest}}]}})))
+    packages = [{{"id": "core", "manifest_path": manifest}}]
+    resolve = {{"root": "core", "nodes": [{{"id": "core", "deps": []}}]}}
+    sys.exit(print(json.dumps({{"packages": packages, "resolve": resolve}})))
 FAILURE
 pathlib.Path(sys.argv[0]).with_name("arguments").write_text(" ".join(sys.argv))
 library = pathlib.Path("target/libtallystick_core.so")

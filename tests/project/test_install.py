@@ -157,6 +157,10 @@ def test_installation_is_self_contained(place: Place) -> None:
     place.run(*place.pip, "check")
     home = place.run("python", "-c", "import tallystick_core; print(tallystick_core.__file__)")
     assert Path(home).is_relative_to(place.directory)
+    licenses = Path(home).with_name("LICENSES-crates.txt").read_text(encoding="utf-8")
+    assert "=== curve25519-dalek " in licenses
+    assert "Tokio Contributors" in licenses
+    assert "=== proptest " not in licenses
     if place.extras == EXTRAS:
         optional = "psycopg, pyarrow.parquet, tokenizers, tallystick_node.object_store.s3_storage"
         place.run("python", "-c", f"import {optional}, tallystick_gateway.top_up.stripe_webhook")

@@ -42,6 +42,7 @@ PACKAGES = (
 )
 DATA_SUFFIXES = (".csv.gz", ".json", ".json.gz")
 EXTENSION = "tallystick_core/_core.abi3.so"
+CRATE_LICENSES = "tallystick_core/LICENSES-crates.txt"
 
 pytestmark = pytest.mark.thorough
 
@@ -110,7 +111,7 @@ def test_wheel_with_the_core_is_for_this_platform_and_all_later_pythons(
 ) -> None:
     assert "-cp311-abi3-linux_" in wheels["core"]
     with zipfile.ZipFile(source / "dist" / wheels["core"]) as wheel:
-        assert set(wheel.namelist()) - set(plain.namelist()) == {EXTENSION}
+        assert set(wheel.namelist()) - set(plain.namelist()) == {EXTENSION, CRATE_LICENSES}
         assert wheel.read(EXTENSION) == fake_cargo.LIBRARY
 
 
