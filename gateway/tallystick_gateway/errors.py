@@ -259,6 +259,7 @@ class UpstreamError(ApiError):
     """
 
     is_refusal = is_denial = needs_other_account = False
+    is_about_tokens = False  # as a limit on tokens per minute is, unlike one on requests
     server_status = 0
     retry_after_s = 0.0  # as the server has asked
     fault = ServerFault.BAD_RESPONSE

@@ -104,6 +104,7 @@ def upstream_error(
     text = str(error)[: limits.MAX_ERROR_BYTES]
     converted.server_status, converted.retry_after_s = status, _seconds_of(retry_after)
     converted.fault = _account_fault(status, text) if converted.is_denial else _fault(status, text)
+    converted.is_about_tokens = "token" in text.lower()
     return converted
 
 

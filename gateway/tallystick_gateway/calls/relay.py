@@ -284,7 +284,7 @@ class Relay:
         elif isinstance(error, UpstreamError):
             how = Failure.SILENCE if self._has_left else _failure_of(error)
             if not isinstance(error, MemoryBusy):
-                self._tally_failure(how, error.fault, error.retry_after_s)
+                self._tally_failure(how, error.fault)
             if not self._has_left:  # a denial counts only for alerts: a request can provoke one
                 outcome = "failed" if how is Failure.ERROR or error.is_denial else "refused"
         elif self._reader.is_complete:  # but empty
@@ -294,10 +294,14 @@ class Relay:
         if outcome:
             self._context.metrics.attempted(self._upstream.provider.name, outcome)
 
-    def _tally_failure(self, how: Failure, fault: ServerFault, retry_after_s: float = 0.0) -> None:
+    def _tally_failure(self, how: Failure, fault: ServerFault) -> None:
         request = self._request
         cap = Cap(request.cap, request.is_cap_added)
-        call = Failed(how, fault, self._form, cap, retry_after_s, self._tracker.has_output)
+        call = Failed(how, fault, self._form, cap, had_output=self._tracker.has_output)
+        if isinstance(error := self._error, UpstreamError):
+            call = call._replace(
+                retry_after_s=error.retry_after_s, is_about_tokens=error.is_about_tokens
+            )
         # What the customer has asked for beyond one cap, which a vendor counts too.
         own_tokens = request.prompt_estimate() + request.output_bound - request.cap
         self._upstream.health.failed(self._caller.customer, call, own_tokens)

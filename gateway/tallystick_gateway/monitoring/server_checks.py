@@ -213,5 +213,5 @@ def _finding(problem: Problem) -> Finding:
     fault = _FAULTS_BY_CAUSE.get(cause, ServerFault.FAILED)
     if not (stored := json.loads(problem.values["form"])):
         return Finding(fault)
-    api, is_stream, *cap = stored
-    return Finding(fault, CallForm(api, is_stream), Cap(*cap) if cap[0] else None)
+    api, is_stream, tokens, *is_added = stored  # 0.7.0 did not store the last field
+    return Finding(fault, CallForm(api, is_stream), Cap(tokens, all(is_added)) if tokens else None)

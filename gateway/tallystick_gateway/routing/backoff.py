@@ -11,6 +11,7 @@ from enum import Enum, auto
 from typing import NamedTuple, Self
 
 from tallystick_gateway import limits
+from tallystick_gateway.routing.tally import Failure
 from tallystick_gateway.server_faults import ServerFault
 
 
@@ -21,6 +22,7 @@ class Evidence(Enum):
     ONE_CALL = auto()
     STREAK = auto()
     SEVERAL_CUSTOMERS = auto()
+    STREAK_OF_SEVERAL = auto()
     TEST = auto()
 
 
@@ -29,6 +31,7 @@ class Cause(NamedTuple):
 
     fault: ServerFault
     evidence: Evidence
+    how: Failure | None = None  # a slow server has many silent calls, but only a hang times out
 
 
 class _Pause(NamedTuple):
@@ -56,6 +59,9 @@ class Backoff:
         if pause := self._pause(cause, now):
             return max(self.retry_at, self.empty_at - burst_s / 2, pause.ends_at)
         return max(self.retry_at, self.empty_at - burst_s)
+
+    def has_tested(self, fault: ServerFault) -> bool:
+        return any(cause.fault is fault for cause in self.pauses)
 
     def doubled(self, cause: Cause, now: float, longest_s: float) -> Self:
         """Starts a cause's next pause."""

@@ -64,17 +64,24 @@ class UpstreamHealth:
             self.tally.forget_calls()
 
     def served(self, customer: bytes, call: Served) -> None:
-        self.tally.add_served(customer, self._clock())
+        self.tally.add_served(customer, call.cap, self._clock())
         self.handle(call)
 
     def failed(self, customer: bytes, call: Failed, own_tokens: int = 0) -> None:
-        """A refusal is blamed on an added cap only if that exceeds the request's `own_tokens`."""
-        is_of_cap = call.how is Failure.REFUSED_CAP and own_tokens < call.cap.tokens
-        fault = ServerFault.CAP if is_of_cap and call.cap.is_added else call.fault
+        fault = ServerFault.CAP if self._is_of_added_cap(call, own_tokens) else call.fault
         self.tally.add_failed(customer, call.how, fault, self._clock())
         self.handle(call)
         if self.state.phase is not Phase.FAILING:  # or one customer could keep trials away
             self.postpone_trial()
+
+    def _is_of_added_cap(self, call: Failed, own_tokens: int) -> bool:
+        """`own_tokens` is what the request asks of the vendor apart from that cap."""
+        if call.how is not Failure.REFUSED_CAP or not call.cap.is_added:
+            return False
+        may_be_burst = call.fault is ServerFault.BUSY and not call.is_about_tokens
+        if may_be_burst and self.tally.has_served_cap(call.cap.tokens, self._clock()):
+            return False
+        return own_tokens < call.cap.tokens
 
     def note_output(self) -> None:
         self.tally.output_at = self._clock()

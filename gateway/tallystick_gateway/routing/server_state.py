@@ -52,6 +52,7 @@ class Failed(NamedTuple):
     cap: Cap
     retry_after_s: float = 0.0
     had_output: bool = False
+    is_about_tokens: bool = False  # according to the text of the error
 
 
 class ListMissing(NamedTuple):
@@ -135,6 +136,12 @@ class ServerState:
     def fault(self) -> ServerFault | None:
         return self.finding.fault if self.finding else None
 
+    @property
+    def refused_cap(self) -> int:
+        """The output cap that the server refuses although it serves short calls, or 0."""
+        cap = self.finding.cap if self.finding else None
+        return cap.tokens if cap and self.fault is ServerFault.CAP else 0
+
 
 def advance(state: ServerState, event: Event, now: float, tally: Tally) -> ServerState:
     """Returns the state after an event. `tally` already has the event's call, and is only read."""
@@ -169,10 +176,7 @@ def is_demoted(state: ServerState, now: float, tally: Tally) -> bool:
 
 
 def _after_served(state: ServerState, call: Served) -> ServerState:
-    if state.phase is Phase.HEALTHY:
-        return state
-    refused = state.finding.cap if state.finding and state.fault is ServerFault.CAP else None
-    if refused and call.cap < refused.tokens:
+    if state.phase is Phase.HEALTHY or call.cap < state.refused_cap:
         return state
     return _healthy(state)
 
@@ -180,18 +184,30 @@ def _after_served(state: ServerState, call: Served) -> ServerState:
 def _after_failed(state: ServerState, call: Failed, now: float, tally: Tally) -> ServerState:
     if call.had_output:
         state = _with_form(state, call.form)
-    evidence = Evidence.STREAK if tally.streak >= limits.MANY_FAILURES else Evidence.ONE_CALL
-    if tally.has_several(call.how):
-        evidence = Evidence.SEVERAL_CUSTOMERS
+    if not _is_news(state, call):
+        return state
     # A cap that a single customer has chosen is that customer's own problem.
-    is_common = call.cap.is_added or evidence is Evidence.SEVERAL_CUSTOMERS
+    is_common = call.cap.is_added or tally.has_several(call.how)
     is_high = call.cap.tokens > limits.TEST_CALL_TOKENS
     cap = call.cap if call.how is Failure.REFUSED_CAP and is_common and is_high else None
-    if state.fault is call.fault or (cap and state.fault is ServerFault.CAP):
-        return state  # nothing new
     # The request may have provoked the header, which must not stop the tests for long.
     wait_s = max(limits.TEST_AFTER_S, min(call.retry_after_s, limits.MAX_FREE_TEST_PAUSE_S))
-    return _plan(state, _Planned(Cause(call.fault, evidence), now, now + wait_s, call.form, cap))
+    cause = Cause(call.fault, _evidence(tally, call.how), call.how)
+    return _plan(state, _Planned(cause, now, now + wait_s, call.form, cap))
+
+
+def _is_news(state: ServerState, call: Failed) -> bool:
+    """Whether the current finding does not explain a failed call."""
+    if call.how is Failure.REFUSED_CAP and 0 < state.refused_cap <= call.cap.tokens:
+        return not state.backoff.has_tested(call.fault)
+    return state.fault is not call.fault
+
+
+def _evidence(tally: Tally, how: Failure) -> Evidence:
+    is_streak = tally.streak >= limits.MANY_FAILURES
+    if tally.has_several(how):
+        return Evidence.STREAK_OF_SEVERAL if is_streak else Evidence.SEVERAL_CUSTOMERS
+    return Evidence.STREAK if is_streak else Evidence.ONE_CALL
 
 
 def _plan(state: ServerState, new: _Planned) -> ServerState:

@@ -42,6 +42,7 @@ class Tally:
     def __init__(self) -> None:
         self.output_at: float | None = None
         self.streak = 0
+        self._served_cap, self._served_cap_at = 0, 0.0  # the highest of the recent calls
         self.sales = deque[tuple[int, VendorCost]](maxlen=limits.TALLY_SALES)
         self.sale_count = 0
         # Each customer's latest calls, so that a busy customer does not hide another's failures.
@@ -49,7 +50,9 @@ class Tally:
         # When the latest few customers have failed, since the last served call.
         self._unserved: dict[Failure, dict[bytes, float]] = {}
 
-    def add_served(self, customer: bytes, now: float) -> None:
+    def add_served(self, customer: bytes, cap: int, now: float) -> None:
+        if not self.has_served_cap(cap + 1, now):
+            self._served_cap, self._served_cap_at = cap, now
         self.output_at, self.streak = now, 0
         self._unserved.clear()
         self._add_call(customer, None, now)
@@ -71,6 +74,10 @@ class Tally:
     def forget_calls(self) -> None:
         """Starts `failing_calls` again, after the likely cure of the failures so far."""
         self._calls.clear()
+
+    def has_served_cap(self, cap: int, now: float) -> bool:
+        """Whether a recent call was served with at least this output cap."""
+        return self._served_cap >= cap and now < self._served_cap_at + limits.TALLY_S
 
     def unserved(self, how: Failure, since: float | None = None) -> list[bytes]:
         """Returns the last few customers with such a failure, if no call was served after it."""

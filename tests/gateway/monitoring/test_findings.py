@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from tests.gateway import postgresql
 
+from tallystick_gateway.monitoring import server_checks
 from tallystick_gateway.monitoring.findings import Findings
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import status
@@ -40,3 +41,8 @@ async def test_findings_of_workers_and_replicas(tmp_path):
         assert status.read_problems(database) is None  # a finding is no sign of life
         first.put(keys(first)[0], None)
         assert await read(first) == await read(second) == [None, INFLATED]
+
+
+def test_a_refused_cap_of_an_earlier_release_falls_with_the_default_cap():
+    stored = ProblemKind.SERVER_REFUSES_CAP.of(form='["responses", false, 900]')
+    assert server_checks._finding(stored).cap == (900, True)

@@ -221,3 +221,36 @@ def test_only_one_worker_repeats_the_test_of_a_shared_finding(should_retest):
     assert pauses == [20, 40, 80, 160, 300, 300] * should_retest
     server.health.handle(Shared(None, should_retest))
     assert not server.health.is_unhealthy
+
+
+def test_slow_calls_do_not_use_up_the_test_for_a_hang():
+    server = Server()
+    for _ in range(100):
+        for customer in (b"ann", b"bob") * 3:
+            server.fail(Fault.TIMEOUT, Failure.SILENCE, customer)
+        server.wait(20, 10)
+        server.serve()
+    server.answer = lambda _: refusal(Fault.TIMEOUT)
+    server.fail(Fault.TIMEOUT, Failure.ERROR)
+    server.wait(5)
+    assert [*server.listed_at] == [Fault.TIMEOUT]
+
+
+@pytest.mark.parametrize(("fault", "cap"), [(Fault.BUSY, OWN_CAP), (Fault.CREDIT, ADDED_CAP)])
+def test_a_refused_cap_does_not_hide_an_outage(fault, cap):
+    server = Server(refuses_high_caps)
+    server.fail(Fault.BUSY, Failure.REFUSED_CAP, cap=ADDED_CAP)
+    server.wait(3_000, 10)
+    server.answer = lambda _: refusal(fault)
+    server.fail(fault, Failure.REFUSED_CAP, b"bob", cap)
+    server.wait(5)
+    assert [*server.listed_at] == [Fault.CAP, fault]
+
+
+@pytest.mark.parametrize("is_about_tokens", [False, True])
+def test_a_burst_of_requests_is_not_blamed_on_a_cap_that_was_served(is_about_tokens):
+    server, call = Server(), Failed(Failure.REFUSED_CAP, Fault.BUSY, CHAT, ADDED_CAP)
+    server.serve(cap=ADDED_CAP.tokens)
+    for _ in range(9):
+        server.health.failed(b"ann", call._replace(is_about_tokens=is_about_tokens))
+    assert bool(server.health.tally.failing_calls(60)) == is_about_tokens

@@ -29,7 +29,7 @@ def test_many_calls_fail(fault, calls, count):
         if letter.isupper():
             tally.add_failed(letter.lower().encode(), Failure.REFUSAL, fault, 0)
         else:
-            tally.add_served(letter.encode(), 0)
+            tally.add_served(letter.encode(), 100, 0)
     assert tally.failing_calls(60) == (count and (fault, count))
     assert tally.failing_calls(1) is tally.failing_calls(limits.TALLY_S + 1) is None
 
