@@ -160,5 +160,5 @@ def _shortest_number(amount: Column, following: Column | None) -> int | None:
         if cell and not _may_be_one_number(before, cell)
     ]
     if not following.is_free_text:
-        certain += filter(_LONG_INTEGER.fullmatch, following.values)
+        certain += (x for x in following.values if _LONG_INTEGER.fullmatch(x) and x[0] != "0")
     return min(map(len, certain), default=None)

@@ -137,14 +137,15 @@ class UnitCheck:
         """Whether a column is the amount's unit, and not that of a quantity such as GPU hours."""
         if column.role == "currency":
             return True
-        if column.role not in {"unit", "amount"}:  # `amount_unit` has the role amount
+        if not _is_named_unit(column):
             return bool(_SCALE_HEADING.search(column.word)) and _has_scale(column)
         if _has_scale(column):
             return True
         cells = _common_cells(column)
         if any(self._mentioned_units(cell) or _MONEY_WORD.fullmatch(cell) for cell in cells):
             return True
-        if column.role == "unit" and any(map(_is_quantity, others)):
+        is_beside_amount = column.index == self._amount.index + 1
+        if column.role == "unit" and not is_beside_amount and any(map(_is_quantity, others)):
             return False
         return any(map(_MAY_BE_MONEY.fullmatch, cells))
 
@@ -186,6 +187,15 @@ def _common_cells(column: Column) -> dict[str, int]:
     """Returns how often each cell occurs, without placeholders such as `n/a`."""
     counts = Counter(column.cells).most_common(_MAX_DISTINCT_CELLS)
     return {cell: count for cell, count in counts if not _PLACEHOLDER.fullmatch(cell)}
+
+
+def _is_named_unit(column: Column) -> bool:
+    """Whether a column is `unit` or one like `amount_unit`, unlike `Amount in words`."""
+    if column.role != "amount":
+        return column.role == "unit"
+    if re.search("unit|scale|denom|单位", column.word):
+        return True
+    return any(SCALE.match(x) or _MONEY_WORD.fullmatch(x) for x in _common_cells(column))
 
 
 def _has_scale(column: Column) -> bool:
