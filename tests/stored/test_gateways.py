@@ -18,7 +18,7 @@ from tests.campaign.operator_actions import run
 from tests.cluster.shop_guide import Host, model_server, running_shop
 from tests.console.conftest import eventually
 from tests.gateway.conftest import HELLO
-from tests.stored.unpacking import unpack
+from tests.stored.unpacking import has_expired, renew_certificates, unpack
 
 from tallystick_gateway import Gateway, Settings
 from tallystick_gateway.store import audit_log, members, restore_checks
@@ -122,7 +122,8 @@ def test_the_shop_of_0_5_0(stack):
 
 @pytest.fixture(params=["0.6.0", "0.7.0"])
 def expected(stack, request):
-    found = unpacked(f"{request.param}-shop-backup")
+    name = f"{request.param}-shop-backup"
+    found = unpacked(name) | {"has_expired": has_expired(name)}
     for port in ("model_port", "vendor_port"):
         serve_model(stack, found[port])
     return found
@@ -159,11 +160,15 @@ def test_a_later_shop_opens(expected, tmp_path):
 
 
 def test_a_later_shop_is_restored_from_its_backup(expected, tmp_path, monkeypatch):
-    # The restore takes the node's settings from the encrypted backup, which `unpack` cannot edit.
+    # The restore takes the node's files from the encrypted backup, which `unpack` cannot edit.
     monkeypatch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
     old, new = Host(tmp_path / "old"), Host(tmp_path / "new")
     Path("shop").rename(old.shop)
     shutil.copytree("offline", new.shop / "keys")
+    if expected["has_expired"]:
+        code, said = new.attempt("shop --restore ../backup --yes", new.home)
+        assert (code, "tallystick node renew" in said) == (1, True), said
+        renew_certificates(new.shop)
     with running_shop(new.home, "--restore", "../backup", "--yes"):
         check_shop(new, expected)
     code, said = old.attempt("shop --release", old.home)

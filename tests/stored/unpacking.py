@@ -14,16 +14,28 @@ MIN_VALIDITY = timedelta(days=400)
 
 def unpack(name: str, directory: Path) -> None:
     """Unpacks an archive such as `0.5.0-shop`, renews its certificates and allows its clock."""
-    (file,) = DATA.glob(f"{name}.tar.*")
-    with tarfile.open(file) as archive:
+    with _open(name) as archive:
         archive.extractall(directory, filter="data")
-    _renew_certificates(directory)
+    renew_certificates(directory)
     for settings in directory.rglob("node.toml"):
         # Otherwise a node refuses to lead once its last block is more than a year old.
         settings.write_text(f"{settings.read_text()}\n[raft]\nlead_with_any_clock = true\n")
 
 
-def _renew_certificates(directory: Path) -> None:
+def has_expired(name: str) -> bool:
+    """Whether a node's certificate in an archive, and so in its shop's backup, has expired."""
+    with _open(name) as archive:
+        member = next(x for x in archive if x.name.endswith(f"/{pki.NODE_CERTIFICATE_FILE}"))
+        certificate = pki._load_certificate(archive.extractfile(member).read())
+    return certificate.not_valid_after_utc < datetime.now(UTC)
+
+
+def _open(name: str) -> tarfile.TarFile:
+    (file,) = DATA.glob(f"{name}.tar.*")
+    return tarfile.open(file)
+
+
+def renew_certificates(directory: Path) -> None:
     (key_file,) = directory.rglob(pki.CA_KEY_FILE)
     authority, now_ns = pki.read_ca(key_file.parent), time.time_ns()
     if _expires_soon(authority.certificate_pem):
