@@ -17,6 +17,8 @@ _FULL_SIZES: Final = (
     "admin/test_recover.py::test_node_recovers_from_disk_loss_under_load",
     "ageing/test_ageing.py::*three_years",
     "browser/test_console.py::test_one_code*[20]",
+    "cluster/shop/test_shop_clock.py::*[full",
+    "cluster/shop/test_shop_clock.py::test_a_shop_that_was_off",
     "cluster/shop/test_shop_losses.py::*[full",
     "cluster/test_dev.py::test_providers_are_paid",  # CI has cluster/test_hub_guide.py
     "cluster/test_dev.py::test_sample_traffic",
@@ -115,6 +117,7 @@ _FURTHER_VARIANTS: Final = (
     "simulator/test_simulator.py::test_ledger_on_thin_links_survives_random_faults[5-300]",
 )
 _FURTHER_SEEDS: Final = (
+    "cluster/shop/test_shop_guards.py::test_further_pairs",
     "cluster/shop/test_shop_losses.py::test_further_pairs",
     "core/test_raft_chaos.py",
     "differential/machines/",

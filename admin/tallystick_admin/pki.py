@@ -125,8 +125,29 @@ def make_ca(*, now_ns: int, cluster_name: str = "tallystick") -> CertificateAuth
     return _build_ca(ec.generate_private_key(ec.SECP256R1()), name, now_ns)
 
 
+def extend_if_expired(ca: CertificateAuthority, *, now_ns: int) -> CertificateAuthority:
+    """Returns the CA, with a new certificate for the same key if its own has expired."""
+    old = _load_certificate(ca.certificate_pem)
+    if _to_datetime(now_ns) <= old.not_valid_after_utc or old.issuer != old.subject:
+        return ca
+    # The start stays, so the CA also works if the clock turns out to be wrong.
+    return _build_ca(_load_key(ca.key_pem), old.subject, now_ns, old.not_valid_before_utc)
+
+
+def with_extension(bundle_pem: bytes, ca: CertificateAuthority) -> bytes | None:
+    """Returns a bundle with `ca` in place of its earlier certificate, or None if it has none."""
+    new, old = _load_certificate(ca.certificate_pem), x509.load_pem_x509_certificates(bundle_pem)
+    kept = [
+        each
+        for each in old
+        if each.public_key() != new.public_key()
+        or each.not_valid_after_utc >= new.not_valid_after_utc
+    ]
+    return None if kept == old else b"".join(x.public_bytes(Encoding.PEM) for x in (new, *kept))
+
+
 def _build_ca(
-    key: ec.EllipticCurvePrivateKey, name: x509.Name, now_ns: int
+    key: ec.EllipticCurvePrivateKey, name: x509.Name, now_ns: int, start: datetime | None = None
 ) -> CertificateAuthority:
     now = _to_datetime(now_ns)
     certificate = (
@@ -135,7 +156,7 @@ def _build_ca(
         .issuer_name(name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - CLOCK_ALLOWANCE)
+        .not_valid_before(start or now - CLOCK_ALLOWANCE)
         .not_valid_after(now + CA_LIFETIME)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(signs_certificates=True), critical=True)

@@ -16,22 +16,20 @@ import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 import psutil
-from cryptography.x509 import load_pem_x509_certificate
 
 from tallystick_admin.errors import NodeFailedError, NotReadyError
 from tallystick_admin.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, request_status
+from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.limits import PROGRESS_INTERVAL_S
-from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY
 from tallystick_node.portability import process_identity
 from tallystick_node.process_setup import launch_environment
 from tallystick_proto.v1 import ledger_pb2
@@ -309,14 +307,8 @@ def start_all(layout: ClusterLayout, timeout_s: float = 30.0) -> int:
 
 def _expired_certificates(layout: ClusterLayout) -> str:
     """Returns the paths of any expired node certificates, separated by commas."""
-    directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
-    paths = [directory / IDENTITY_DIRECTORY / CERTIFICATE_FILE for directory in directories]
-    now = datetime.now(UTC)
-    return ", ".join(
-        str(path)
-        for path in paths
-        if load_pem_x509_certificate(path.read_bytes()).not_valid_after_utc < now
-    )
+    found = read_validities(layout).values()
+    return ", ".join(str(each.path) for each in found if each.ends_s < time.time())
 
 
 def wait_answer(layout: ClusterLayout, raft_id: int, timeout_s: float = START_TIMEOUT_S) -> bool:

@@ -102,16 +102,16 @@ groups:
           summary: A follower is more than 1,000 log entries behind.
           runbook: docs/operations/monitoring.md#follower-lagging
       - alert: TallystickCertificateExpiring
-        expr: tallystick_certificate_seconds_left < 30 * 86400
+        expr: tallystick_certificate_seconds_left < 60 * 86400
         labels: {severity: warning}
         annotations:
-          summary: A node's certificate expires within 30 days.
+          summary: A node's certificate expires within 60 days.
           runbook: docs/operations/monitoring.md#certificate-expiring
       - alert: TallystickCaExpiring
-        expr: tallystick_ca_seconds_left < 30 * 86400
+        expr: tallystick_ca_seconds_left < 60 * 86400
         labels: {severity: warning}
         annotations:
-          summary: The CA of a node's certificate expires within 30 days.
+          summary: The CA of a node's certificate expires within 60 days.
           runbook: docs/operations/monitoring.md#certificate-expiring
       - alert: TallystickNodeNotReady
         expr: tallystick_ready == 0

@@ -214,7 +214,7 @@ tests:
     interval: 30s
     input_series:
       - series: 'tallystick_certificate_seconds_left{job="tallystick-node", instance="a"}'
-        values: 2592090-30x8
+        values: 5184090-30x8
     alert_rule_test:
       - {alertname: TallystickCertificateExpiring, eval_time: 1m}
       - alertname: TallystickCertificateExpiring
@@ -222,13 +222,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node's certificate expires within 30 days.
+              summary: A node's certificate expires within 60 days.
               runbook: docs/operations/monitoring.md#certificate-expiring
   - name: TallystickCaExpiring
     interval: 30s
     input_series:
       - series: 'tallystick_ca_seconds_left{job="tallystick-node", instance="a"}'
-        values: 2592090-30x8
+        values: 5184090-30x8
     alert_rule_test:
       - {alertname: TallystickCaExpiring, eval_time: 1m}
       - alertname: TallystickCaExpiring
@@ -236,7 +236,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: The CA of a node's certificate expires within 30 days.
+              summary: The CA of a node's certificate expires within 60 days.
               runbook: docs/operations/monitoring.md#certificate-expiring
   - name: TallystickNodeNotReady
     interval: 30s

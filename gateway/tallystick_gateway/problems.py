@@ -64,6 +64,36 @@ class ProblemKind(Enum):
         "Start your shop, or start the gateway:",
         "tallystick gateway run",
     )
+    CLOCK_JUMP = Wording(
+        "This machine's clock has jumped %(count)s days ahead. Calls may fail meanwhile.",
+        "If the new time is wrong, correct the clock at once, and restart nothing until then. "
+        "After ten minutes, the new time is accepted.",
+    )
+    CLOCK_LEAP = Wording(
+        "The clock is more than a year past the ledger's last record, of %(time)s, so the ledger "
+        "takes no payments.",
+        "Correct the clock. Only if it is right, start the shop once with "
+        "`TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK=true` in its environment (the setting "
+        "`lead_with_any_clock`), and make a call.",
+    )
+    LOG_TIME_FAR_AHEAD = Wording(
+        "The ledger's time is far ahead of the clock, so calls are refused until %(time)s.",
+        "Check the clock. If it was wrong earlier, only a copy of the backup from before that "
+        "time can end the wait.",
+    )
+    CERTIFICATE_EXPIRED = Wording(
+        "The certificate of node %(node)s expired at %(time)s, so nothing can connect to it.",
+        "Check this machine's clock. If it is right, bring back `keys/`, and renew the "
+        "certificate:",
+        "tallystick node renew %(directory)s --profile %(profile)s",
+    )
+    CERTIFICATE_NOT_YET_VALID = Wording(
+        "The certificate of node %(node)s is not valid before %(time)s, so nothing can connect to "
+        "it.",
+        "Correct this machine's clock. Only if it is right, bring back `keys/`, and renew the "
+        "certificate:",
+        "tallystick node renew %(directory)s --profile %(profile)s",
+    )
     NODE_DOWN = Wording(
         "Node %(node)s is down: see %(log)s.",
         "If its data is lost, move %(directory)s aside, copy the offline folder to %(keys)s, and "
@@ -257,6 +287,47 @@ class ProblemKind(Enum):
     CHECK_FAILED = Wording(
         "Some checks cannot run: %(error)s",
         "Fix that error. Until then, this list may be incomplete.",
+    )
+
+    AUTHORITY_DUE = Wording(
+        "The nodes' certificate authority expires soon, and the shop then stops. Days left: "
+        "%(count)s.",
+        "Bring back `keys/`, add a new authority with this command, and update your offline copy "
+        "of `keys/`. Wait ten minutes before you renew the certificates:",
+        "tallystick authority add %(directory)s",
+    )
+    CERTIFICATE_DUE = Wording(
+        "A node's certificate expires soon, and the shop then stops. Days left: %(count)s.",
+        "Bring back `keys/`, and renew the certificates while the shop runs:",
+        "tallystick authority renew",
+    )
+    NODE_DISK_LOW = Wording(
+        "The disk of node %(node)s has only %(left)s free.",
+        "Free space on that disk, or enlarge it. When it is full, calls are refused.",
+    )
+    QUOTA_LOW = Wording(
+        "The shop or a customer has used %(percent)s of the ledger's quota %(quota)s.",
+        "Calls are refused when it is used up. %(state)s",
+    )
+    NODE_CLOCK = Wording(
+        "Node %(node)s has noticed a wrong clock in the last ten minutes.",
+        "Check the clock and the time service (NTP) on each machine with a node.",
+    )
+    LOG_TIME_AHEAD = Wording(
+        "The ledger's time is ahead of the clock, at %(time)s. Until then, calls get that date, "
+        "and budgets do not reset.",
+        "Check the clock. If it was wrong earlier, wait, and raise the budgets that run out.",
+    )
+    NODE_ALARM = Wording(
+        "Node %(node)s has raised the alarm %(alarm)s in the last ten minutes.",
+        "Read the alarm in the file node.log in the node's folder. The monitoring guide has the "
+        "cure for each alarm.",
+    )
+    LEDGER_FINDING = Wording(
+        "The ledger needs attention. %(reason)s",
+        "Bring back `keys/`, and run any command in the shop's folder. Restarting the shop "
+        "restarts its nodes. For details, run:",
+        "tallystick status",
     )
 
     NO_BACKUP = Wording(

@@ -5,9 +5,13 @@ is compared with the time since boot, which nobody can set. After a jump ahead, 
 counting elapsed time until the system clock returns, or until the jump has lasted or is confirmed.
 """
 
+import select
+import socket
 import threading
 import time
+import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 # A smaller step is taken for a correction. Idempotency keys are kept much longer by default.
@@ -106,6 +110,36 @@ class GuardedClock:
 
 def _is_near(first_ns: int, second_ns: int) -> bool:
     return abs(first_ns - second_ns) <= MAX_STEP_NS
+
+
+class MonotonicEvent(threading.Event):
+    """An event for one waiting thread, whose timeout ignores the wall clock.
+
+    Some builds of Python, such as conda-forge's, time locks by the wall clock. A pause that begins
+    during a jump would then last as long as the jump was large.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._receiver, self._sender = socket.socketpair()
+        self._sender.settimeout(0)
+        for each in (self._receiver, self._sender):
+            weakref.finalize(self, each.close).atexit = False
+
+    def set(self) -> None:
+        super().set()
+        with suppress(BlockingIOError):  # earlier bytes will wake the thread
+            self._sender.send(b"\0")
+
+    def wait(self, timeout: float | None = None) -> bool:
+        if timeout is None:
+            return super().wait()
+        deadline_s, poll = time.monotonic() + timeout, select.poll()
+        poll.register(self._receiver, select.POLLIN)
+        while not self.is_set() and (left_s := deadline_s - time.monotonic()) > 0:
+            if poll.poll(left_s * 1_000):
+                self._receiver.recv(4_096)
+        return self.is_set()
 
 
 # The SDK's default clock. Only a gateway's processes guard it: other clients delete nothing, and

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import Annotated
@@ -11,12 +12,14 @@ import typer
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, ConnectionFailed, InvalidArgument
+from tallystick.profile import find_profile, load_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import load_ledger_info
 from tallystick_admin.errors import ClusterError
+from tallystick_admin.file_names import find_authority
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_node.admin.key_backup import key_backup_path, try_back_up_keys
 from tallystick_node.backups.files import Backup
@@ -36,8 +39,12 @@ def renew(
         typer.Argument(help="Node directories, key backups, or their identity/node.pem files."),
     ],
     authority: Annotated[
-        Path, typer.Option(help="Directory of the cluster's certificate authority.")
-    ],
+        Path | None,
+        typer.Option(
+            help="Directory of the cluster's certificate authority. Default: `authority` next to "
+            "the profile."
+        ),
+    ] = None,
     host: Annotated[
         list[str] | None,
         typer.Option(
@@ -56,7 +63,7 @@ def renew(
     """Renew the TLS certificate files of nodes, keeping their keys.
 
     A running node reloads the new file automatically. A certificate from an earlier CA is renewed
-    only if the ledger lists its key for a node that has not left.
+    only if the ledger lists its key for a node that has not left. An expired CA is extended first.
     """
     if host and len(nodes) > 1:
         raise InvalidArgument(
@@ -68,7 +75,9 @@ def renew(
         path = node / IDENTITY_DIRECTORY / CERTIFICATE_FILE if node.is_dir() else node
         with command_errors():
             try:
-                certificate = _renew(pki.read_ca(authority), path, names, ledger_keys)
+                ca = _read_ca(authority or _default_authority(options))
+                certificate = _renew(ca, path, names, ledger_keys)
+                _spread_extension(ca, path, options)
             except ValueError as error:
                 raise CommandFailed(f"Failed to renew {path}: {error}.") from error
             # A key backup needs no key backup of its own.
@@ -84,6 +93,41 @@ def renew(
         f"Renewed: {len(renewed)}. Running nodes use the new files by themselves.",
         [(path, f"valid until {day}") for path, day in renewed.items()],
     )
+
+
+def _default_authority(options: Options) -> Path:
+    profile = find_profile(options.profile)
+    directory = find_authority(profile.parent if profile else Path())
+    if not directory.is_dir():
+        raise InvalidArgument(
+            f"No certificate authority found in {directory}.",
+            advice="Pass --authority. In a shop, bring back the offline folder, keys/.",
+        )
+    return directory
+
+
+def _read_ca(directory: Path) -> pki.CertificateAuthority:
+    """Reads a CA, and extends it if it has expired: replacing it would need a running ledger."""
+    old = pki.read_ca(directory)
+    ca = pki.extend_if_expired(old, now_ns=time.time_ns())
+    if ca.certificate_pem != old.certificate_pem:
+        write_text(path := directory / CA_CERTIFICATE_FILE, ca.certificate_pem.decode(), mode=0o600)
+        typer.echo(
+            f"The CA had expired, and now lasts until {pki.expires_on(ca.certificate_pem)}. "
+            f"Clients on other machines, and your copies of the CA, need the new {path}.",
+            err=True,
+        )
+    return ca
+
+
+def _spread_extension(ca: pki.CertificateAuthority, certificate: Path, options: Options) -> None:
+    """Puts an extended CA into the `ca.pem` of a node and of the profile."""
+    bundles: list[Path | None] = [certificate.with_name(CA_CERTIFICATE_FILE)]
+    with suppress(ConfigurationError):
+        bundles.append(load_profile(options.profile).ca)
+    for path in bundles:
+        if path and path.exists() and (new := pki.with_extension(path.read_bytes(), ca)):
+            write_text(path, new.decode())
 
 
 def _renew(

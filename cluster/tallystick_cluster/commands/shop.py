@@ -148,6 +148,7 @@ def shop(
     if restore:
         restore = backups.resolve_location(place, restore)
         place.operator_key("--restore")
+        _check_settings(directory, unit="USD", listen=listen, console={"url": url})
     elif not _is_set_up(place):
         if not upstream:
             raise InvalidArgument(
@@ -157,9 +158,7 @@ def shop(
         server = _server(upstream, secret_variable, max_output)
         routes = choose_routes(server, model, price, price_list, _checked_unit(unit))
         pages = {"url": url, "title": title, "time_zone": time_zone}
-        given = {"unit": unit, "routes": routes, "listen": listen, "console": pages}
-        more = {"directory": directory, "account": "", "price_key": "price.key"}
-        checked = validate_settings(Settings, given | more, "The options")
+        checked = _check_settings(directory, unit=unit, routes=routes, listen=listen, console=pages)
         _check_names(routes)
         limit = read_amount(daily, unit, "--daily")
         plan = setup.ShopPlan(unit, routes, listen, checked.console or Console(), limit)
@@ -180,6 +179,11 @@ def shop(
                 _apply_later_options(place, context)
             options = StartOptions(plan, backup, host, release, new_backup, link)
             run(place, options, lambda settings: typer.echo(_ready_message(place, settings)))
+
+
+def _check_settings(directory: Path, **given: object) -> Settings:
+    more = {"directory": directory, "account": "", "price_key": "price.key", "routes": {}}
+    return validate_settings(Settings, more | given, "The options")
 
 
 def _is_set_up(place: Shop) -> bool:
@@ -244,7 +248,7 @@ def _apply_later_options(place: Shop, context: typer.Context) -> None:
                 err=True,
             )
             continue
-        validate_settings(Settings, file.unwrap() | {"directory": place.gateway}, "The options")
+        Settings.from_file_content(path, file.unwrap())
         write_text(path, file.as_string())
 
 

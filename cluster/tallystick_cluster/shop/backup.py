@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -115,7 +114,7 @@ def find_problem(shop: Shop, location: str, started_ns: int) -> Problem | None:
     if progress.is_missing:
         return ProblemKind.MISSING_BACKUP.of(location=location, directory=directory)
     since_ns = progress.complete_ns if progress.error else max(progress.complete_ns, started_ns)
-    if time.time_ns() - since_ns <= limits.BACKUP_STALE_S * 10**9:
+    if MACHINE.now_ns() - since_ns <= limits.BACKUP_STALE_S * 10**9:
         if progress.shares_file_system:
             return ProblemKind.BACKUP_ON_OWN_DISK.of(location=location, directory=directory)
         return None
@@ -134,7 +133,8 @@ def find_problem(shop: Shop, location: str, started_ns: int) -> Problem | None:
 def restore_notice(state: ShopState) -> Problem | None:
     """Says what a recent restore has got back, and what to repeat."""
     point = state.restore_point
-    if point is None or time.time_ns() - state.restored_ns > limits.RESTORE_NOTICE_S * 10**9:
+    restored_ns = (point and point.time_ns) or state.restored_ns
+    if point is None or MACHINE.now_ns() - restored_ns > limits.RESTORE_NOTICE_S * 10**9:
         return None
     calls = translatable("Its ledger has survived, with the calls and payments.")
     if point.calls_ns is not None:
@@ -143,7 +143,7 @@ def restore_notice(state: ShopState) -> Problem | None:
             "stay unpaid."
         )
     return ProblemKind.SHOP_RESTORED.of(
-        time=moment(state.restored_ns),
+        time=moment(restored_ns),
         changes_time=moment(point.changes_ns),
         calls_time=moment(point.calls_ns or 0),
         state=calls,

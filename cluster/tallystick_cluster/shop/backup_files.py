@@ -33,10 +33,10 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, file_name
 from tallystick_ledger.governance.restore import check_all
 from tallystick_ledger.signing.keys import is_valid_signature
-from tallystick_node.backups.files import Backup, BackupError
+from tallystick_node.backups.files import Backup, BackupError, Manifest
 from tallystick_node.backups.used_decisions import restored_nodes
 from tallystick_node.epochs.notes import parse_members
-from tallystick_node.object_store.storage import DirectoryStorage, Storage
+from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, Storage
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
 _HEARTBEAT: Final = "shop/heartbeat"
@@ -115,6 +115,12 @@ class BackupFiles:
     def exists(self) -> bool:
         """Whether the location has a backup. An empty mount point must stay empty."""
         return self.storage.read(GENESIS_FILE) is not None
+
+    def read_manifest(self) -> Manifest:
+        """Returns the archive's manifest, or an empty one if it is missing or damaged."""
+        with suppress(BackupError):
+            return Manifest.decode(self.storage.read(CONTENTS_FILE) or b"")
+        return Manifest()
 
     def shares_file_system(self, directory: Path) -> bool:
         if not isinstance(self.storage, DirectoryStorage):

@@ -16,15 +16,16 @@ from typing import Final
 
 from tallystick import Client, TallystickError
 from tallystick.cli.support.options import Options
+from tallystick.environment import MACHINE
 from tallystick.texts.text_files import locked
 from tallystick_admin.backup import MIB
 from tallystick_admin.commands.backup_follow import Follower
-from tallystick_cluster.shop import contents, limits
+from tallystick_cluster.shop import contents, limits, rollback
 from tallystick_cluster.shop.backup import ERRORS, describe_error
 from tallystick_cluster.shop.backup_files import CopyHeader
-from tallystick_cluster.shop.directory import Shop
+from tallystick_cluster.shop.directory import Progress, Shop
 from tallystick_cluster.shop.fencing import Fence
-from tallystick_gateway.store import maintenance
+from tallystick_gateway.store import maintenance, shared_clock
 from tallystick_gateway.store.database import Database
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.throttle import Throttle
@@ -69,13 +70,14 @@ class BackupWriter:
 
     def run_round(self, *, may_idle: bool = False) -> None:
         """With `may_idle`, most rounds of an unchanged shop only check that the backup exists."""
-        started_ns = time.time_ns()
+        started_ns = MACHINE.now_ns()
+        if self._progress.why_outdated:
+            return
         if not (may_idle and self._is_current()):
             self._copy_all()
         if not self._progress.error:
             self._update(complete_ns=started_ns)
-        with suppress(OSError):  # the shop then reports the backup as stale
-            self._shop.save_progress(self._progress)
+        self._save_progress()
 
     def _is_current(self) -> bool:
         """Whether a recent round has copied everything that the shop has now."""
@@ -95,19 +97,37 @@ class BackupWriter:
     def _copy_all(self) -> None:
         self._update(error="", is_missing=False)
         with self._noting_errors():
-            self._fence.require_not_replaced()
+            heartbeat = self._fence.require_not_replaced()
             if not self._files.exists():
                 self._update(is_missing=True)
                 self._newest = None  # what comes back may be an older state of the backup
                 raise BackupError(f"no backup found in {self._files.storage}")
             self._update(shares_file_system=self._files.shares_file_system(self._shop.directory))
+            reached = heartbeat.progress if heartbeat else Progress()
+            self._compare_files(reached)
             # Revocations must also be saved while the ledger is down, or a setting is invalid.
             with self._noting_errors():
+                self._compare_ledger(reached)
                 self._copy_ledger()
             with self._noting_errors():
                 self._read_files(has_reached_ledger=not self._progress.error)
-            if self._shop_files:
+            if self._shop_files and not self._progress.why_outdated:
                 self._copy_files()
+
+    def _compare_files(self, reached: Progress) -> None:
+        if reached.audit_entry[0] > self._progress.audit_entry[0]:
+            rollback.require_changes(self._shop, reached.audit_entry)
+        if newest := self._newest_header():
+            rollback.require_copy(self._shop, self._progress, newest)
+
+    def _compare_ledger(self, reached: Progress) -> None:
+        manifest = self._files.read_manifest()
+        if max(reached.last_sequence, manifest.next_sequence - 1) > self._progress.last_sequence:
+            rollback.require_records(self._shop, reached.last_sequence, manifest.checkpoint)
+
+    def _save_progress(self) -> None:
+        with suppress(OSError):  # the shop then reports the backup as stale
+            self._shop.save_progress(self._progress)
 
     def _update(self, **values: object) -> None:
         self._progress = self._progress.model_copy(update=values)
@@ -118,6 +138,8 @@ class BackupWriter:
             yield
         except (*ERRORS, TallystickError) as error:
             self._update(error=self._progress.error or describe_error(error))
+            if isinstance(error, rollback.ShopOutdatedError):
+                self._update(why_outdated=error.details)
 
     def _copy_ledger(self) -> None:
         if self._follower is None:
@@ -138,11 +160,15 @@ class BackupWriter:
             if newest is None or newest.fingerprint != fingerprint:
                 newest = CopyHeader(
                     number=max(self._progress.copy_number, newest.number if newest else 0) + 1,
-                    time_ns=time.time_ns(),
+                    time_ns=MACHINE.now_ns(),
                     fingerprint=fingerprint,
                     audit_entry=audit_entry,
                     files_ns=self._files_ns if self._progress.error else 0,
                 )
+                if replaced := self._files.read_copy(newest.number):
+                    rollback.require_copy(self._shop, self._progress, replaced.header)
+                self._update(begun_copy_number=newest.number)
+                self._save_progress()
                 with tempfile.TemporaryDirectory() as folder:
                     maintenance.back_up(database, path := Path(folder, "database"))
                     self._files.write_copy(newest, files | {contents.DATABASE: path.read_bytes()})
@@ -155,7 +181,7 @@ class BackupWriter:
         files, layout = contents.read_files(self._shop), self._shop.layout
         if self._shop_files and not has_reached_ledger:
             files |= {name: self._shop_files[name] for name in contents.CONNECTION_FILES}
-        self._shop_files, self._files_ns = files, time.time_ns()
+        self._shop_files, self._files_ns = files, MACHINE.now_ns()
         for node in layout.nodes:
             self._node_files |= contents.read_node_files(layout.node_directory(node.raft_id))
 
@@ -182,6 +208,7 @@ class BackupWriter:
 
 def main(directory: str) -> None:
     shop = Shop(Path(directory))
+    shared_clock.follow(shop.gateway)
     # The process of a shop that was killed may still be in its last round.
     with locked(shop.progress_file), closing(BackupWriter(shop)) as writer:
         is_stopping = False

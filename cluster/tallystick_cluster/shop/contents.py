@@ -123,7 +123,7 @@ def open_database(shop: Shop, audit_entry: tuple[int, str]) -> Iterator[Database
     """
     with closing(Database(shop.gateway, is_visitor=True)) as database:
         try:
-            if audit_entry[0] and _audit_entry(database, audit_entry[0]) != audit_entry:
+            if not has_audit_entry(database, audit_entry):
                 raise ConfigurationError(
                     f"The database of {shop.gateway} is lost, or older than its backup.",
                     advice="To go on with it anyway, pass --backup with a new location.",
@@ -147,6 +147,10 @@ def check_database(shop: Shop, audit_entry: tuple[int, str]) -> None:
                 "start a new database, and later `tallystick gateway custody recover "
                 "keys/custody.seed` for the balances.",
             )
+
+
+def has_audit_entry(database: Database, entry: tuple[int, str]) -> bool:
+    return not entry[0] or _audit_entry(database, entry[0]) == entry
 
 
 def last_audit_entry(database: Database) -> tuple[int, str]:

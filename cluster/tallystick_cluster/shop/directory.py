@@ -5,7 +5,7 @@ DIR/keys/                 the offline folder, with the CA in authority/ and the 
 DIR/auditor.key           the AUDIT key with which the backup reads the ledger
 DIR/backup-progress.json  the `Progress` of the backup
 DIR/last-heartbeat        the time of the last heartbeat that this directory has sent
-DIR/RESTORING             exists from the start of a restore to its end
+DIR/RESTORING             the `RestorePoint` of a restore that has not ended
 DIR/replaced-TIME/        what a restore has replaced. Nothing is ever deleted
 """
 
@@ -36,10 +36,14 @@ class RestorePoint(BaseModel, frozen=True):
     Attributes:
         changes_ns: For customers, API keys and settings.
         calls_ns: For calls and payments, or None if the ledger has survived.
+        copy_fingerprint: Identifies the copy whose files were put in place, or "".
+        time_ns: When the restore ended, or 0 for `ShopState.restored_ns`.
     """
 
     changes_ns: int
     calls_ns: int | None
+    copy_fingerprint: str = ""
+    time_ns: int = 0
 
 
 class ShopState(BaseModel, frozen=True):
@@ -88,19 +92,27 @@ class Progress(BaseModel, frozen=True):
         complete_ns: The backup has everything from before this time.
         last_sequence: The last record of the ledger that it has.
         copy_number: The number of the newest encrypted copy.
-        audit_entry: The number and ID of the last entry of the audit log in that copy.
+        begun_copy_number: The highest copy that this directory has begun to write, or 0.
+        audit_entry: The number and ID of the last entry of the audit log in the newest copy.
         error: Why the last round has failed, or "".
         is_missing: Whether the location responded, but had no backup.
         shares_file_system: Whether the location is on the shop's own file system.
+        why_outdated: How the shop was found to be older than its backup, or "".
     """
 
     complete_ns: int = 0
     last_sequence: int = 0
     copy_number: int = 0
+    begun_copy_number: int = 0
     audit_entry: tuple[int, str] = (0, "")
     error: str = ""
     is_missing: bool = False
     shares_file_system: bool = False
+    why_outdated: str = ""
+
+    def is_ahead_of(self, other: Self) -> bool:
+        has_more_changes = self.audit_entry[0] > other.audit_entry[0]
+        return has_more_changes or self.last_sequence > other.last_sequence
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,9 +197,12 @@ class Shop(DevMarket):
         return f"`{shlex.join(['tallystick', 'shop', '--dir', str(self.directory), *words])}`"
 
     def restore_advice(self) -> str:
+        """Returns the advice to restore, or "" if the shop is known to have no backup."""
         location = ""
         with suppress(ConfigurationError):
             location = self.state.backup
+            if self.state.is_ready and not location:
+                return ""
         condition = "To replace lost or outdated files" if location else "If the shop has a backup"
         return (
             f"{condition}, copy the offline folder to {self.offline_folder}, and run "

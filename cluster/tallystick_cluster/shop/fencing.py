@@ -15,8 +15,9 @@ import typer
 from tallystick import ConfigurationError
 from tallystick.cli.support.formatting import moment
 from tallystick.cli.support.output import CommandFailed
+from tallystick.environment import MACHINE
 from tallystick.texts.text_files import write_text
-from tallystick_cluster.shop import limits
+from tallystick_cluster.shop import limits, rollback
 from tallystick_cluster.shop.backup_files import BackupFiles, Heartbeat
 from tallystick_cluster.shop.directory import Progress, Shop
 from tallystick_ledger.genesis import Genesis
@@ -42,7 +43,7 @@ class Fence:
         self._shop = shop
         self._state = shop.state
         self._genesis = Genesis.decode(shop.layout.genesis)
-        self._started_ns = time.time_ns()
+        self._started_ns = MACHINE.now_ns()
         self._rival_heartbeat_ns = 0
 
     @cached_property
@@ -81,7 +82,7 @@ class Fence:
         return False
 
     def write_heartbeat(self, *, is_running: bool) -> None:
-        """Raises `ShopReplacedError` instead, if another shop has taken over."""
+        """Raises `ShopReplacedError` or `ShopOutdatedError` instead, if the shop must stop."""
         self._write(self._shop.progress, is_running=is_running)
 
     def leave(self, next_location: str, reached: Progress) -> None:
@@ -102,10 +103,14 @@ class Fence:
     def _write(self, reached: Progress, *, is_running: bool, next_location: str = "") -> None:
         if last := self.require_not_replaced():
             self._yield_to_earlier_run(last)
+            if last.progress.is_ahead_of(reached):
+                reached = last.progress  # the evidence stays until the backup process has compared
+                if not next_location:
+                    rollback.require_changes(self._shop, reached.audit_entry)
         elif not self.files.exists():
             return
         heartbeat = Heartbeat(
-            time_ns=time.time_ns(),
+            time_ns=MACHINE.now_ns(),
             host=socket.gethostname(),
             is_running=is_running,
             restored_ns=self._state.restored_ns,

@@ -19,6 +19,8 @@ HEARTBEAT_EVERY_S: Final = 10.0
 HEARTBEAT_FRESH_S: Final = 60
 # How long a start waits for a backup that does not respond.
 BACKUP_TIMEOUT_S: Final = 30.0
+# How soon a shop stops selling once its backup process has found it outdated.
+PROGRESS_CHECK_EVERY_S: Final = 1.0
 NODE_CHECK_EVERY_S: Final = 10.0
 # After this time without a leader, a starting shop says what it waits for.
 SLOW_START_S: Final = 30.0

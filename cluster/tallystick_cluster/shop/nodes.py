@@ -2,12 +2,15 @@
 
 import sys
 import time
+from collections.abc import Iterable
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
 
 import typer
 
 from tallystick import Client, ConfigurationError, InvalidArgument, TallystickError
+from tallystick.cli.support.output import CommandFailed
+from tallystick.environment import MACHINE
 from tallystick.texts.members_files import read_kept
 from tallystick_admin.commands.addresses import parse_port
 from tallystick_admin.commands.join import require_place
@@ -18,7 +21,7 @@ from tallystick_cluster import manage
 from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import HOST, ClusterLayout
 from tallystick_cluster.port_reassignment import is_taken, reassign_taken_ports
-from tallystick_cluster.shop import limits
+from tallystick_cluster.shop import limits, node_problems
 from tallystick_cluster.shop.directory import Shop
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_ledger.genesis import Genesis
@@ -26,8 +29,17 @@ from tallystick_ledger.governance.members_file import History, MembersFile, file
 from tallystick_ledger.governance.restore import Restoration, parse_all
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
+from tallystick_node.limits import CLOCK_LEAP_NS
 from tallystick_node.peers.identity import INCARNATION_FILE, RESTORED_FILE
+from tallystick_proto.clock import PROCESS_CLOCK
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
+
+
+class StartBlockedError(CommandFailed):
+    """The ledger cannot run, for a reason that a restore would not change."""
+
+    def __init__(self, problems: Iterable[Problem]) -> None:
+        super().__init__(" ".join(map(str, problems)), advice="Then repeat this command.")
 
 
 def start_nodes(shop: Shop) -> None:
@@ -45,24 +57,59 @@ def wait_for_leader(shop: Shop, timeout_s: float = float("inf")) -> None:
 
     Raises:
         NodeFailedError: So many nodes have exited that no majority is possible, or time is up.
+        StartBlockedError: The clock is too far past the last block.
     """
     layout, members = shop.layout, _known_members(shop.layout)
-    voters = History.kept(members).newest.voters | {node.raft_id for node in layout.nodes}
+    voters = _voters(layout)
     started_s, has_explained = time.monotonic(), False
-    while not any(each.role == "leader" for each in statuses(layout, members)):
+    while True:
+        found = statuses(layout, members)
+        _require_no_leap(shop, found)
+        if any(each.role == "leader" for each in found):
+            return
         down, waited_s = _down(layout), time.monotonic() - started_s
         if 2 * len(down) >= len(voters) or waited_s > timeout_s:
             reasons = (f"node {x} has exited: {manage.log_tail(layout, x)}" for x in sorted(down))
             raise NodeFailedError("\n".join(reasons) or "the ledger has no leader")
         if waited_s > limits.SLOW_START_S and not has_explained:
             has_explained = True
-            typer.echo(
-                f"Waiting for a majority of the nodes {sorted(voters)}, or for all of them after a "
-                f"copy or a restore. See {manage.LOG_FILE} in their directories. If the nodes "
-                f"have a leader, the shop's own files are damaged. {shop.restore_advice()}",
-                err=True,
-            )
+            typer.echo(_describe_wait(shop, voters, {each.raft_id for each in found}), err=True)
         time.sleep(20 * POLL_S if has_explained else 2 * POLL_S)
+
+
+def _voters(layout: ClusterLayout) -> frozenset[int]:
+    return History.kept(_known_members(layout)).newest.voters | {x.raft_id for x in layout.nodes}
+
+
+def require_certificates(shop: Shop) -> None:
+    """Raises `StartBlockedError` if too few nodes have a certificate that is valid today."""
+    invalid = node_problems.invalid_certificates(shop)
+    if 2 * len(invalid) >= len(_voters(shop.layout)):
+        raise StartBlockedError(invalid.values())
+
+
+def _require_no_leap(shop: Shop, found: list[GetStatusResponse]) -> None:
+    """Only the alarm decides, because a node may still be applying its log, or allow any clock."""
+    if found and all(0 < each.log_time_ns < MACHINE.now_ns() - CLOCK_LEAP_NS for each in found):
+        problems = node_problems.find(shop, node_problems.probe(shop))
+        if leaps := [each for each in problems if each.kind is ProblemKind.CLOCK_LEAP]:
+            raise StartBlockedError(leaps)
+
+
+def _describe_wait(shop: Shop, voters: frozenset[int], responding: set[int]) -> str:
+    text = (
+        f"Waiting for a majority of the nodes {sorted(voters)}, or for all of them after a copy or "
+        f"a restore. Responding: {sorted(responding) or 'none'}. See {manage.LOG_FILE} in their "
+        "directories."
+    )
+    if invalid := node_problems.invalid_certificates(shop):
+        return " ".join([text, *map(str, invalid.values())])
+    if responding:
+        return text
+    return (
+        f"{text} A node may still be reading its log. Only if the nodes have a leader, the shop's "
+        f"own files are damaged. {shop.restore_advice()}"
+    )
 
 
 def statuses(layout: ClusterLayout, members: MembersFile) -> list[GetStatusResponse]:
@@ -70,6 +117,11 @@ def statuses(layout: ClusterLayout, members: MembersFile) -> list[GetStatusRespo
     addresses = {each for text in members.addresses.values() for each in text.split(" ")[1:]}
     found = all_statuses(layout.ca_pem, [*addresses.union(layout.endpoints)])
     return [each for each in found if each.ledger_id == members.genesis.ledger_id]
+
+
+def any_responds(shop: Shop) -> bool:
+    """Whether a node responds. Unlike a client, this does not retry a refused connection."""
+    return bool(statuses(shop.layout, _known_members(shop.layout)))
 
 
 def _known_members(layout: ClusterLayout) -> MembersFile:
@@ -100,10 +152,15 @@ def refresh_members(shop: Shop) -> None:
 
 def last_restore_ns(directory: Path) -> int:
     """Returns the time of the last restore decision that a node continues, or 0."""
+    decisions = restore_decisions(directory)
+    return decisions[-1].time_ns if decisions else 0
+
+
+def restore_decisions(directory: Path) -> list[Restoration]:
     with suppress(OSError, ValueError, IndexError):
         notes = parse_all((directory / RESTORED_FILE).read_text())
-        return Restoration.parse(notes[-1].text).time_ns
-    return 0
+        return [Restoration.parse(each.text) for each in notes]
+    return []
 
 
 def set_host(shop: Shop, host: str) -> None:
@@ -156,7 +213,8 @@ class NodeRestarter:
                     keys=self._shop.offline_folder.absolute(),
                 )
             )
-            if (directory / INCARNATION_FILE).exists():  # else a recovery may be at work
+            # Without the file, a recovery may be at work. A new process would trust a clock jump.
+            if (directory / INCARNATION_FILE).exists() and not PROCESS_CLOCK.jump_ns():
                 with suppress(ClusterError, OSError):
                     manage.start_node(layout, raft_id)
         self._was_down = down

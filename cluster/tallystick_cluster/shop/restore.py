@@ -1,9 +1,10 @@
 """Gets a shop back from its backup and its offline folder, in an empty or a damaged directory.
 
-Settings and online keys always come from the newest authentic copy. A database or a ledger that has
+Settings and online keys come from the newest authentic copy. A database or a ledger that has
 everything that the backup has is kept, and so is a ledger whose majority runs on other hosts.
 Whatever is replaced is moved aside. The last step signs the note that stops the original shop, and
-an interrupted restore can be repeated.
+a restore can be repeated. Until the shop has sold again, a repetition keeps the seller's
+corrections.
 """
 
 import asyncio
@@ -27,6 +28,7 @@ from tallystick.cli.support.output import CommandFailed
 from tallystick.cli.support.progress import progress
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import locked, write_text
+from tallystick_admin import pki
 from tallystick_admin.backup_locations import read_members
 from tallystick_admin.commands.backup import backup as back_up_ledger
 from tallystick_admin.commands.error_conversion import error_text
@@ -36,12 +38,15 @@ from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
 from tallystick_admin.restore.outlook import describe_replacement
 from tallystick_admin.restore.plan import Stage, furthest_end
 from tallystick_cluster import manage
+from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.port_reassignment import reassign_taken_ports
-from tallystick_cluster.shop import contents, limits, nodes
-from tallystick_cluster.shop.backup import ERRORS, describe_error
+from tallystick_cluster.shop import contents, limits, node_problems, nodes, rollback
+from tallystick_cluster.shop.backup import ERRORS, describe_error, restore_notice
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Progress, RestorePoint, Shop
 from tallystick_cluster.shop.fencing import require_stopped
+from tallystick_gateway import Settings
+from tallystick_gateway.settings import FILE_NAME as SETTINGS_FILE
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import journal_path
@@ -50,13 +55,18 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restore_missing_files
 from tallystick_node.backups.files import BackupError, LaterFormatError, Manifest
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
-from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, INCARNATION_FILE
+from tallystick_node.peers.certificates import is_valid_certificate
+from tallystick_node.peers.identity import (
+    CA_CERTIFICATE_FILE,
+    DATABASE_DIRECTORY,
+    GENESIS_FILE,
+    INCARNATION_FILE,
+)
 from tallystick_node.salvage.survey import Scope, survey
 
 
@@ -69,7 +79,10 @@ def restore(shop: Shop, location: str, confirm: Callable[[str], None]) -> None:
         job = _Restore(shop, location)
         confirm(job.describe())
         with redirect_stdout(sys.stderr):  # the reports of the ledger's commands
-            job.run()
+            try:
+                job.run()
+            except KeyboardInterrupt:
+                raise CommandFailed("The restore was interrupted.", advice="Repeat it.") from None
 
 
 class _Restore:
@@ -80,8 +93,10 @@ class _Restore:
         self._backup = BackupFiles.of_operator(location, self._operator)
         self._heartbeat = self._backup.read_heartbeat()
         self._reached = self._heartbeat.progress if self._heartbeat else Progress()
-        # An interrupted restore may already have replaced the ledger.
-        self._may_lack_calls = shop.restore_marker.exists()
+        self._notified: RestorePoint | None = None
+        with suppress(ConfigurationError):
+            self._notified = shop.state.restore_point if restore_notice(shop.state) else None
+        self._earlier = _unfinished_restore(shop)
         self._require_stopped()
         if (copy := self._backup.newest_copy()) is None:
             raise CommandFailed(
@@ -91,6 +106,7 @@ class _Restore:
             )
         self._header, self._files = copy.header, copy.decrypt(self._operator)
         self._database = self._files.pop(contents.DATABASE)
+        _require_known_schema(self._database)
         self._genesis = Genesis.decode(self._files[GENESIS_FILE])
         self._fatal_damage = ""
         try:
@@ -102,8 +118,42 @@ class _Restore:
         self._aside = shop.directory / f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}"
         self._local, self._running = self._find_nodes()
         has_node_data = any(shop.directory.glob(f"node-*/{INCARNATION_FILE}"))
+        self._lacks_calls = self._earlier is not None and self._earlier.calls_ns is not None
         if not (self._has_majority_elsewhere or has_node_data):
             self._require_archive()
+        self._replacements = self._choose_files()
+
+    def _choose_files(self) -> dict[str, bytes]:
+        """Returns the files of the copy that the shop lacks, or that replace its own."""
+        home, kept = self._shop.directory, set[str]()
+        with suppress(ConfigurationError, *ERRORS, LookupError, ValueError):
+            kept |= self._renewed_certificates()
+            if self._earlier and self._earlier.copy_fingerprint == self._header.fingerprint:
+                for directory in map(self._shop.layout.node_directory, self._local):
+                    kept |= contents.read_node_files(directory).keys()
+                Settings.load(self._shop.gateway)  # valid settings stay despite other damage
+                kept.add(f"gateway/{SETTINGS_FILE}")
+                kept |= contents.read_files(self._shop).keys()
+        return {
+            name: content
+            for name, content in sorted(self._files.items())
+            if not (home / name).is_file()
+            or (name not in kept and (home / name).read_bytes() != content)
+        }
+
+    def _renewed_certificates(self) -> set[str]:
+        """Returns the names of intact certificates that outlast the copy's, and of their CAs."""
+        layout, names = self._shop.layout, set[str]()
+        for raft_id, own in read_validities(layout).items():
+            files = contents.read_node_files(layout.node_directory(raft_id))
+            name = str(own.path.relative_to(layout.directory))
+            if name not in files.keys() & self._files.keys():
+                continue
+            saved, key = self._files[name], pki.transport_identity(self._files[name])
+            is_later = pki.expires_on(files[name]) > pki.expires_on(saved)
+            if is_later and is_valid_certificate(files[name], key, layout.ca_pem):
+                names |= {name, str(Path(name).with_name(CA_CERTIFICATE_FILE)), CA_CERTIFICATE_FILE}
+        return names
 
     def _require_stopped(self) -> None:
         """Checks the heartbeat here, and in each later backup of the shop that can be read."""
@@ -201,18 +251,13 @@ class _Restore:
                 "A restore from here does not stop the original: make sure that it has stopped."
             )
         if self._shop.gateway.exists() or any(self._shop.directory.glob("node-*")):
-            lines.append(f"A newer, intact database or log in {self._shop.directory} is kept.")
-        if differing := self._differing_files():
+            lines.append(
+                f"A database or log in {self._shop.directory} is kept if it is intact and has all "
+                "that the backup has. Otherwise it is moved aside."
+            )
+        if differing := [x for x in self._replacements if (self._shop.directory / x).is_file()]:
             lines.append(f"These files are moved aside for the backup's: {', '.join(differing)}.")
         return "\n".join(lines)
-
-    def _differing_files(self) -> list[str]:
-        home = self._shop.directory
-        return [
-            name
-            for name, content in sorted(self._files.items())
-            if (home / name).is_file() and (home / name).read_bytes() != content
-        ]
 
     def _describe_ledger(self) -> str:
         if self._has_majority_elsewhere:
@@ -243,9 +288,10 @@ class _Restore:
     def run(self) -> None:
         shop = self._shop
         self._require_no_new_heartbeat()
-        write_text(shop.restore_marker, "A restore has begun. Repeat it to finish it.\n")
+        self._mark(self._earlier.copy_fingerprint if self._earlier else "")
         self._restore_files()
-        self._restore_database()
+        self._mark(self._header.fingerprint)
+        has_kept_database = self._restore_database()
         try:
             self._restore_nodes()
         finally:
@@ -260,9 +306,10 @@ class _Restore:
             earlier_ns = max(earlier_ns, self._heartbeat.restored_ns)
         restored_ns = max(time.time_ns(), earlier_ns + 1)
         shop.save_progress(Progress(copy_number=self._header.number))
-        lacks_calls = self._may_lack_calls and not self._has_majority_elsewhere
-        calls_ns = self._calls_until_ns if lacks_calls else None
-        point = RestorePoint(changes_ns=self._changes_until_ns, calls_ns=calls_ns)
+        point = self._point(self._header.fingerprint).model_copy(update={"time_ns": restored_ns})
+        if self._notified and has_kept_database and not (self._lacks_calls or self._earlier):
+            # Nothing more is lost, so the seller still needs the notice of the restore before.
+            point = self._notified.model_copy(update={"copy_fingerprint": point.copy_fingerprint})
         shop.save_state(
             backup=self._location,
             restored_ns=restored_ns,
@@ -274,6 +321,17 @@ class _Restore:
         shop.restore_marker.unlink()
         if self._aside.exists():
             typer.echo(f"The files that were replaced are in {self._aside}.")
+
+    def _point(self, copy_fingerprint: str) -> RestorePoint:
+        return RestorePoint(
+            changes_ns=self._changes_until_ns,
+            calls_ns=self._calls_until_ns if self._lacks_calls else None,
+            copy_fingerprint=copy_fingerprint,
+        )
+
+    def _mark(self, copy_fingerprint: str) -> None:
+        """Saves what a repetition of this restore must know."""
+        write_text(self._shop.restore_marker, self._point(copy_fingerprint).model_dump_json())
 
     def _require_no_new_heartbeat(self) -> None:
         if self._backup.read_heartbeat() != self._heartbeat:
@@ -291,31 +349,34 @@ class _Restore:
 
     def _restore_files(self) -> None:
         home = self._shop.directory
-        for name, content in self._files.items():
-            if not (home / name).is_file() or (home / name).read_bytes() != content:
-                self._set_aside(home / name)
-                _write_files(home, {name: content})
+        for name, content in self._replacements.items():
+            self._set_aside(home / name)
+            _write_files(home, {name: content})
         layout = self._shop.layout
         for directory in map(layout.node_directory, self._local):
             # A copy lacks the keys of a node that was already lost.
             restore_missing_files(key_backup_path(directory), directory)
         write_text(nodes.members_cache(layout), self._members.encode())
 
-    def _restore_database(self) -> None:
+    def _restore_database(self) -> bool:
+        """Returns whether the shop's own database was kept."""
         gateway = self._shop.gateway
         existing = [*gateway.glob(f"{SQLITE_FILE}*")]
         with suppress(ConfigurationError):
             contents.check_database(self._shop, self._header.audit_entry)
-            return
+            return True
         self._set_aside(*existing)
         with tempfile.TemporaryDirectory() as folder, closing(Database(gateway)) as database:
             path = Path(folder, f"copy-{self._header.number}")
             path.write_bytes(self._database)
             maintenance.restore(database, path)
+        return False
 
     def _restore_nodes(self) -> None:
         layout = self._shop.layout
         manage.stop_nodes(layout)
+        if invalid := node_problems.invalid_certificates(self._shop):
+            raise nodes.StartBlockedError(invalid.values())
         started = {x for x in sorted(self._local) if self._starts(x)}
         voters = (started | self._running) & self._membership.voters
         is_majority = len(voters) >= self._membership.majority
@@ -339,21 +400,27 @@ class _Restore:
         return False
 
     def _is_current(self, directory: Path) -> bool:
-        """Whether a node has data, which no later restore of the ledger has discarded."""
+        """Whether a node has data, which no later restore of the ledger has discarded.
+
+        A node that was restored from a shorter backup does not count, or it would rewind this one.
+        """
         decided_ns = [Restoration.parse(x.text).time_ns for x in self._decisions]
+        foreign = (x for x in nodes.restore_decisions(directory) if x.time_ns not in decided_ns)
+        if any(each.size < self._manifest.tree.size for each in foreign):
+            return False
         has_data = (directory / INCARNATION_FILE).exists()
         return has_data and nodes.last_restore_ns(directory) >= max(decided_ns, default=0)
 
     def _continues_backup(self) -> bool:
         """Whether the nodes elect a leader whose log contains the backup's."""
-        with suppress(*ERRORS, TallystickError):
+        try:
             nodes.wait_for_leader(self._shop, limits.SLOW_START_S)
-            with self._shop.auditor() as client:
-                manifest = self._manifest
-                if client.status(linearizable=True).next_sequence >= manifest.next_sequence:
-                    since = Note.parse(manifest.checkpoint) if manifest.checkpoint else None
-                    client.proofs.checkpoint(since=since, quorum=1)
-                    return True
+        except ERRORS:
+            return False
+        with suppress(*ERRORS, TallystickError):
+            last_sequence = self._manifest.next_sequence - 1
+            rollback.require_records(self._shop, last_sequence, self._manifest.checkpoint)
+            return True
         return False
 
     def _empty_node(self, directory: Path) -> None:
@@ -385,7 +452,8 @@ class _Restore:
 
     def _restore_ledger(self) -> None:
         self._require_archive()
-        self._may_lack_calls = True
+        self._lacks_calls = True
+        self._mark(self._header.fingerprint)
         shop = self._shop
         options = Options(profile=shop.directory, key=shop.operator_key_file.absolute())
         for directory in map(shop.layout.node_directory, sorted(self._local)):
@@ -416,6 +484,23 @@ class _Restore:
             typer.echo(f"Warning: this restore replaces {replaced}.")
         if outcome.plan.uncreated:
             typer.echo(" ".join((next_step(outcome.plan), *alternatives(outcome.plan))))
+
+
+def _unfinished_restore(shop: Shop) -> RestorePoint | None:
+    """Returns the state of an earlier restore after which the shop has not sold."""
+    if shop.restore_marker.exists():
+        with suppress(ValueError):
+            return RestorePoint.model_validate_json(shop.restore_marker.read_bytes())
+        return RestorePoint(changes_ns=0, calls_ns=0)  # 0.7.0 did not save what it had replaced
+    with suppress(ConfigurationError):
+        return shop.state.restore_point if shop.state.is_just_restored else None
+    return None
+
+
+def _require_known_schema(database: bytes) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        (path := Path(folder, SQLITE_FILE)).write_bytes(database)
+        maintenance.require_known_schema(path)
 
 
 def _write_files(directory: Path, files: Mapping[str, bytes]) -> None:

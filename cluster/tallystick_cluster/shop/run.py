@@ -1,6 +1,7 @@
 """Runs a shop: checks it, starts its nodes and its gateway, and looks after them and the backup."""
 
 import asyncio
+import errno
 import logging
 import os
 import signal
@@ -15,27 +16,39 @@ from typing import Final, TypeVar
 
 from tallystick import AsyncClient, ConfigurationError, TallystickError
 from tallystick.cli.support.output import CommandFailed
+from tallystick.environment import MACHINE
 from tallystick_admin.errors import NodeFailedError
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, write_client_profile
-from tallystick_cluster.shop import backup, contents, limits, nodes, setup
+from tallystick_cluster.shop import backup, contents, limits, node_problems, nodes, rollback, setup
 from tallystick_cluster.shop.backup import ERRORS, BackupProcess
 from tallystick_cluster.shop.directory import CUSTODY_SEED, Progress, Shop
 from tallystick_cluster.shop.fencing import Fence, ShopReplacedError, require_stopped
+from tallystick_cluster.shop.rollback import ShopOutdatedError
 from tallystick_gateway import ApiKeys, Settings, background
 from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.problems import Problem
+from tallystick_gateway.monitoring.problem_list import announce, clock_jump
+from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.runtime import server
 from tallystick_gateway.store import status
 from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import lock_directory
+from tallystick_proto.clock import MonotonicEvent
 
 _LOG: Final = logging.getLogger("tallystick.shop")
 _T = TypeVar("_T")
+# Causes outside of the shop's files. They are texts, because a node reports them in its log.
+_NOT_DAMAGE: Final = (
+    *map(os.strerror, (errno.EACCES, errno.EAGAIN, errno.EDQUOT, errno.EMFILE)),
+    *map(os.strerror, (errno.ENOMEM, errno.ENOSPC, errno.EPERM, errno.EROFS)),
+    "cannot listen on",
+    "already running",
+    "this release supports only",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,20 +71,23 @@ def run(shop: Shop, options: StartOptions, on_ready: Callable[[Settings], None])
 
     Raises:
         ShopReplacedError: Another shop has taken its place, before or while it ran.
+        ShopOutdatedError: It is older than its backup.
     """
     with running_ledger(shop, options) as settings, closing(_Monitor(shop)) as monitor:
 
         def ready(_url: str) -> None:
             if shop.state.is_just_restored:
                 shop.save_state(is_just_restored=False)
-            monitor.start()  # only now, so that files that cannot start a shop are not backed up
+            # Only now, so that files that cannot start a shop are not backed up.
+            monitor.start(has_webhook=settings.webhook is not None)
             on_ready(settings)
 
         releases = options.releases or shop.state.is_just_restored
-        with advising_restore(shop, only_with_backup=True):
+        with advising_restore(shop, about=str(shop.gateway)):
             server.run(settings, releases_strangers=releases, ready=ready)
-    if monitor.replaced:
-        raise monitor.replaced
+    if monitor.why_stopped:
+        with advising_restore(shop):
+            raise monitor.why_stopped
 
 
 @contextmanager
@@ -85,9 +101,10 @@ def running_ledger(shop: Shop, options: StartOptions) -> Iterator[Settings]:
     with ExitStack() as stack:
         stack.callback(lambda: manage.stop_nodes(shop.layout))  # nodes may be added meanwhile
         with advising_restore(shop):
+            nodes.require_certificates(shop)
             nodes.start_nodes(shop)
             nodes.wait_for_leader(shop)
-            _require_records(shop, reached.last_sequence)
+            _compare_with_backup(shop, reached.last_sequence)
         setup.back_up_node_keys(shop)
         with acting_as(command_actor()):
             if options.plan is not None:
@@ -167,16 +184,27 @@ def _consult_backup(shop: Shop, options: StartOptions) -> Progress:
     return max(known, key=lambda each: (each.copy_number, each.last_sequence))
 
 
-def _require_records(shop: Shop, last_sequence: int) -> None:
-    if last_sequence:
-        with shop.auditor() as client:
-            found = client.status(linearizable=True, deadline_s=limits.SLOW_START_S)
-        if found.next_sequence <= last_sequence:
-            raise ConfigurationError(
-                f"The ledger in {shop.directory} is older than its backup: it ends at record "
-                f"{found.next_sequence - 1:,} instead of {last_sequence:,}.",
-                advice="To go on with it anyway, pass --backup with a new location.",
-            )
+def _compare_with_backup(shop: Shop, last_sequence: int) -> None:
+    """Raises `ShopOutdatedError`. An earlier finding stands until the backup disproves it."""
+    if not last_sequence:
+        return
+    rollback.require_records(shop, last_sequence, checkpoint="")
+    if not (shop.progress.error or shop.progress.is_missing):
+        try:
+            files = Fence(shop).files
+            manifest = _with_timeout(files.read_manifest)
+            rollback.require_records(shop, last_sequence, manifest.checkpoint)
+            if shop.progress.why_outdated and (copy := _with_timeout(files.newest_copy)):
+                rollback.require_copy(shop, shop.progress, copy.header)
+        except ShopOutdatedError:
+            raise
+        except (*ERRORS, TallystickError):
+            pass  # the backup process meets the same error, and reports it
+        else:
+            with suppress(OSError):
+                shop.save_progress(shop.progress.model_copy(update={"why_outdated": ""}))
+    if shop.progress.why_outdated:
+        raise ShopOutdatedError(shop.progress.why_outdated)
 
 
 async def _recover_customers(shop: Shop, settings: Settings) -> None:
@@ -200,16 +228,23 @@ async def _recover_customers(shop: Shop, settings: Settings) -> None:
 
 
 @contextmanager
-def advising_restore(shop: Shop, *, only_with_backup: bool = False) -> Iterator[None]:
-    """Adds the command for a restore to the errors of lost or damaged files."""
+def advising_restore(shop: Shop, *, about: str = "") -> Iterator[None]:
+    """Adds the command for a restore to the errors of lost or damaged files.
+
+    With `about`, only an error that names this path counts.
+    """
+
+    def advice_for(cause: str) -> str:
+        would_help = about in cause and not any(each in cause for each in _NOT_DAMAGE)
+        return shop.restore_advice() if would_help else ""
+
     try:
         yield
     except ConfigurationError as error:
-        if not only_with_backup or shop.state.backup:
-            error.advice = f"{error.advice} {shop.restore_advice()}"
+        error.advice = f"{error.advice} {advice_for(error.details)}".strip()
         raise
     except NodeFailedError as error:
-        raise CommandFailed(f"{error}.", advice=shop.restore_advice()) from error
+        raise CommandFailed(f"{error}.", advice=advice_for(str(error))) from error
 
 
 def _with_timeout(job: Callable[[], _T]) -> _T:
@@ -231,28 +266,33 @@ def _with_timeout(job: Callable[[], _T]) -> _T:
 
 
 class _Monitor:
-    """Two threads beside the gateway. The heartbeat has its own, because its storage may hang.
+    """Threads beside the gateway. Each job has its own, because storage and nodes may hang.
 
     Attributes:
-        replaced: Why the monitor has stopped the gateway, if it has.
+        why_stopped: Why the monitor has stopped the gateway, if it has.
     """
 
     def __init__(self, shop: Shop) -> None:
-        self.replaced: ShopReplacedError | None = None
+        self.why_stopped: TallystickError | None = None
         self._shop = shop
         self._state = shop.state
         self._fence = Fence(shop)
         self._process = BackupProcess(shop.directory)
         self._restarter = nodes.NodeRestarter(shop)
-        self._started_ns = time.time_ns()
-        self._problems: list[Problem] = []
+        self._started_ns = MACHINE.now_ns()
+        self._of_nodes: list[Problem] = []
+        self._last_findings: set[str] = set()
+        self._reported: set[str] = set()
+        self._has_webhook = False
         self._stack = ExitStack()
         self._is_closing = False
 
-    def start(self) -> None:
+    def start(self, *, has_webhook: bool = False) -> None:
         """Starts the parts, which `close` stops in the opposite order."""
+        self._has_webhook = has_webhook
         if self._state.backup:
             self._start_thread(self._beat)
+            self._start_thread(self._watch_progress)
             self._process.ensure_running()
             self._stack.callback(self._process.stop)
         self._start_thread(self._watch)
@@ -262,7 +302,7 @@ class _Monitor:
         self._stack.close()
 
     def _start_thread(self, job: Callable[[threading.Event], None]) -> None:
-        stop = threading.Event()
+        stop = MonotonicEvent()
         supervised = partial(background.supervise_blocking, partial(job, stop))
         thread = threading.Thread(target=supervised, daemon=True)
         thread.start()
@@ -274,7 +314,7 @@ class _Monitor:
             is_running = not stop.is_set()
             try:
                 self._fence.write_heartbeat(is_running=is_running)
-            except ShopReplacedError as error:
+            except (ShopReplacedError, ShopOutdatedError) as error:
                 self._stop_selling(error)
                 return
             except (*ERRORS, TallystickError):
@@ -283,9 +323,15 @@ class _Monitor:
                 return
             stop.wait(limits.HEARTBEAT_EVERY_S)
 
-    def _stop_selling(self, reason: ShopReplacedError) -> None:
-        self.replaced = reason
-        if not self._is_closing:
+    def _watch_progress(self, stop: threading.Event) -> None:
+        while not stop.wait(limits.PROGRESS_CHECK_EVERY_S):
+            if reason := self._shop.progress.why_outdated:
+                self._stop_selling(ShopOutdatedError(reason))
+                return
+
+    def _stop_selling(self, reason: TallystickError) -> None:
+        is_first, self.why_stopped = self.why_stopped is None, self.why_stopped or reason
+        if is_first and not self._is_closing:
             os.kill(os.getpid(), signal.SIGTERM)
 
     def _watch(self, stop: threading.Event) -> None:
@@ -299,19 +345,38 @@ class _Monitor:
 
     def check(self) -> None:
         """Restarts the nodes that are down, and publishes the shop's problems."""
-        problems = []
+        problems = clock_jump()
         if of_backup := backup.find_problem(self._shop, self._state.backup, self._started_ns):
             problems.append(of_backup)
         if notice := backup.restore_notice(self._state):
             problems.append(notice)
         try:
             problems += self._restarter.check()
+            problems += self._check_nodes()
         finally:  # a damaged file must not hide that it has stopped the backup
             self._publish(problems)
 
+    def _check_nodes(self) -> list[Problem]:
+        """Returns what the nodes report. During a clock jump, certificates only seem to expire."""
+        if not clock_jump():
+            probes = node_problems.probe(self._shop) if nodes.any_responds(self._shop) else []
+            found = node_problems.find(self._shop, probes)
+            if not clock_jump():
+                # A general finding must last for two checks, which an election does not.
+                self._of_nodes = [
+                    each
+                    for each in found
+                    if each.kind is not ProblemKind.LEDGER_FINDING or each.id in self._last_findings
+                ]
+                self._last_findings = {each.id for each in found}
+        return self._of_nodes
+
     def _publish(self, problems: list[Problem]) -> None:
-        for problem in (each for each in problems if each not in self._problems):
+        new = [each for each in problems if each.id not in self._reported]
+        for problem in new:
             _LOG.warning("%s", problem)
-        self._problems = problems
         with closing(Database(self._shop.gateway)) as database:
             status.write_problems(database, problems, reporter="shop")
+            for problem in new if self._has_webhook else ():
+                announce(database, problem, MACHINE.now_ns())
+        self._reported = {each.id for each in problems}

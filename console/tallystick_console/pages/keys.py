@@ -33,7 +33,12 @@ _SELLERS_PATH: Final = "/customers/{account}/keys"
 @PAGES.get(_SELLERS_PATH, Role.SELLER)
 @PAGES.get("/keys", Role.CUSTOMER, menu=translatable("API keys"))
 def keys(
-    console: ConsoleContext, visit: PageRequest, secret: str = "", added: Sequence[Member] = ()
+    console: ConsoleContext,
+    visit: PageRequest,
+    secret: str = "",
+    added: Sequence[Member] = (),
+    *,
+    is_expired: bool = False,
 ) -> Response:
     viewer = visit.who
     team = _team(console, visit)
@@ -57,6 +62,7 @@ def keys(
         spent=summarize(console, sums).by(lambda group: (group.end_user or b"").hex()),
         secret=secret,
         added=added,
+        is_expired=is_expired,
         max_label=limits.MAX_LABEL_CHARACTERS,
         now_ns=console.database.now_ns(),
         agreement=console.follower.agreement(selection.accounts),
@@ -103,7 +109,7 @@ def rotate(console: ConsoleContext, visit: PageRequest) -> Response:
     added = added_with(console, visit, key)
     with rejections(visit):
         secret = console.rotate(visit, key, keys_to_end(visit))
-    return keys(console, visit, secret, added)
+    return keys(console, visit, secret, added, is_expired=not key.is_valid)
 
 
 def _team(console: ConsoleContext, visit: PageRequest) -> Customer:

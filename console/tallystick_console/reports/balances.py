@@ -5,7 +5,6 @@ therefore reads again only the balances that are low, are falling fast, or were 
 """
 
 import asyncio
-import threading
 import time
 from collections.abc import Collection
 from contextlib import suppress
@@ -19,6 +18,7 @@ from tallystick_console import limits
 from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_gateway.customers.lookup import Lookup
 from tallystick_gateway.errors import log_bug
+from tallystick_proto.clock import MonotonicEvent
 
 _WEEK_DAYS: Final = 7
 _WEEK_NS: Final = _WEEK_DAYS * 86_400 * 10**9
@@ -49,7 +49,7 @@ class Balances:
     def __init__(self, lookup: Lookup, client: AsyncClient, follower: ProjectionSync) -> None:
         """Call it on the event loop of `client`, and the other methods from threads."""
         self.has_swept = False
-        self.is_wanted = threading.Event()
+        self.is_wanted = MonotonicEvent()
         self._lookup = lookup
         self._client = client
         self._follower = follower

@@ -39,6 +39,7 @@ from tallystick.statements.reports import EntryKind, Selection
 from tallystick.statements.sqlite_projection import Followed, Projection, ProjectionDamaged
 from tallystick_console import limits
 from tallystick_gateway.errors import log_bug
+from tallystick_proto.clock import MonotonicEvent
 
 _LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
@@ -85,7 +86,7 @@ class ProjectionSync:
         self._started_at = 0.0  # of the latest round
         self._checks: dict[AccountId, tuple[BalanceCheck, float]] = {}
         self._problems: dict[AccountId | None, str] = {}
-        self._wake = threading.Event()
+        self._wake = MonotonicEvent()
         self._round = threading.Condition()
         self._current_at = 0.0  # when the last finished round started
 

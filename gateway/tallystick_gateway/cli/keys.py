@@ -216,7 +216,10 @@ def rotate(name: _Name, directory: Directory = DIRECTORY, as_json: JsonOption = 
     children = sum(not each.revoked_at for each in api_keys.children(api_keys.get(name)))
     secret = api_keys.rotate(name)
     text = f"Revoked its {counted(children, 'child key')}. {KEEP_IT}" if children else KEEP_IT
-    Report({"name": name, "api_key": secret}, text, [("API key", secret)]).print(as_json=as_json)
+    warning = api_keys.get(name).expiry_warning(api_keys.database.now_ns())
+    facts = [("API key", secret), *([("warning", warning)] if warning else [])]
+    data = {"name": name, "api_key": secret, "warning": warning}
+    Report(data, text, facts).print(as_json=as_json)
 
 
 @app.command()

@@ -352,10 +352,13 @@ async def revoke_key(call: AdminCall, name: str) -> Json:
     return describe_key(key) | {"warning": warning}
 
 
-@ROUTES.add("POST /keys/{name}/rotate", _WRITE, KeySecret)
+@ROUTES.add("POST /keys/{name}/rotate", _WRITE, AddedKey)
 async def rotate_key(call: AdminCall, name: str) -> Json:
     """Replaces an API key's secret."""
-    return {"name": name, "api_key": await asyncio.to_thread(call.keys.rotate, name)}
+    key = await asyncio.to_thread(call.keys.get, name)
+    secret = await asyncio.to_thread(call.keys.rotate, name)
+    warning = key.expiry_warning(call.keys.database.now_ns())
+    return {"name": name, "api_key": secret, "warning": warning}
 
 
 async def _find(call: AdminCall, name: str) -> tuple[Customers, customers.Customer]:

@@ -8,8 +8,11 @@ from tallystick_gateway.customers import custody
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.store import audit_log, status
 from tallystick_gateway.store.database import Database
+from tallystick_ledger.time_zones import DAY_NS
+from tallystick_proto.clock import PROCESS_CLOCK
 
 _DISMISSED: Final = "problem.dismissed"
+_ALERT_EVERY_NS: Final = 60 * 10**9  # for a problem that comes and goes, or that replicas share
 # An early warning or a general notice is left out while the more exact problem is there.
 _SUPERSEDED_BY: Final = {
     ProblemKind.LEDGER_RESTORED: ProblemKind.SHOP_RESTORED,
@@ -24,7 +27,7 @@ def list_problems(database: Database) -> list[Problem]:
     found = status.read_problems(database)
     if found is None:
         found = [ProblemKind.GATEWAY_STOPPED.of()]
-    found += [each for each in _unreportable(database) if each not in found]
+    found += [each for each in (*_unreportable(database), *clock_jump()) if each not in found]
     if custody.needs_copy(database):
         found.append(ProblemKind.CUSTODY_SEED_NOT_COPIED.of())
     kinds, order = {each.kind for each in found}, [*ProblemKind]
@@ -33,6 +36,19 @@ def list_problems(database: Database) -> list[Problem]:
         for each in sorted(found, key=lambda each: order.index(each.kind))
         if _SUPERSEDED_BY.get(each.kind) not in kinds and not _is_dismissed(database, each)
     ]
+
+
+def clock_jump() -> list[Problem]:
+    """Returns a problem while this process ignores a jump of the system clock."""
+    jump_ns = PROCESS_CLOCK.jump_ns()
+    return [ProblemKind.CLOCK_JUMP.of(count=f"{jump_ns / DAY_NS:,.1f}")] if jump_ns else []
+
+
+def announce(database: Database, problem: Problem, now_ns: int) -> None:
+    """Notes a problem in the audit log, which the webhook follows, unless it is marked as done."""
+    if not _is_dismissed(database, problem):
+        subject, once = problem.kind.name.lower(), f"{problem.id} {now_ns // _ALERT_EVERY_NS}"
+        audit_log.notify(database, "alert.problem", subject, once, **problem.as_json())
 
 
 def _unreportable(database: Database) -> list[Problem]:

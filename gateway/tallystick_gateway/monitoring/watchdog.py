@@ -32,6 +32,7 @@ from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.call_checks import CallChecks
 from tallystick_gateway.monitoring.cost_check import CostCheck
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
+from tallystick_gateway.monitoring.problem_list import announce, clock_jump
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.store import audit_log, outbox, status
@@ -46,7 +47,12 @@ MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
 START_AFTER_S: Final = 2.0  # so that the first calls need not wait for the checks
 _REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
 _PENDING_S: Final = 300  # as in deploy/prometheus/alerts.yml
-_ALERT_EVERY_NS: Final = 60 * 10**9  # for a problem that comes and goes, or that replicas share
+# Renewals that the webhook announces, because the whole gateway depends on them.
+_OWN_RENEWALS: Final = {
+    ProblemKind.GATEWAY_KEY_DUE,
+    ProblemKind.FLOAT_KEY_DUE,
+    ProblemKind.ZONE_DUE,
+}
 _LOSS_NOTICE_NS: Final = 4 * DAY_NS
 _RESTORE_NOTICE_NS: Final = 4 * DAY_NS  # a restore decision is valid for three days
 
@@ -150,7 +156,8 @@ class Watchdog:
         await self._has_news.wait()
         self._has_news.clear()
         now_ns = self._client.now_ns()
-        problems = {each.id: each for each in (*self._failures.values(), *self._calls.problems())}
+        current = *self._failures.values(), *self._calls.problems(), *clock_jump()
+        problems = {each.id: each for each in current}
         for kind in (None, *ExpiryKind):
             problems |= self._due_renewals(kind)
         logged = {
@@ -170,7 +177,8 @@ class Watchdog:
     async def _alert(self, problem: Problem, now_ns: int) -> None:
         """Notes a problem in the audit log, which the webhook and a shop's backup follow."""
         notify, values = partial(audit_log.notify, self._database.blocking), problem.values
-        is_urgent = problem.kind.stops_calls and self._catalog.settings.webhook
+        is_serious = problem.kind.stops_calls or problem.kind in _OWN_RENEWALS
+        is_urgent = is_serious and self._catalog.settings.webhook
         if problem.kind is ProblemKind.INFLATED_COUNTS:
             model, ratio = values["model"], float(values["ratio"])
             alert = "alert.inflated_counts", values["provider"], f"{model} {now_ns // DAY_NS}"
@@ -178,9 +186,7 @@ class Watchdog:
         elif problem.id not in self._alerted and (
             is_urgent or problem.kind is ProblemKind.UNCHECKED_OUTPUT
         ):
-            once = f"{problem.id} {now_ns // _ALERT_EVERY_NS}"
-            alert = "alert.problem", problem.kind.name.lower(), once
-            await self._database.run(partial(notify, *alert, **problem.as_json()))
+            await self._database.run(partial(announce, self._database.blocking, problem, now_ns))
 
     def _all_findings(self) -> Iterator[CheckResults]:
         return (each for runs in self._findings.values() for each in runs)

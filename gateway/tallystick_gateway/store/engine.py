@@ -82,7 +82,8 @@ class DatabaseEngine:
             ConfigurationError: The URL or the file is invalid.
         """
         url = None if file else os.environ.get(URL_VARIABLE) or url or _configured_url(directory)
-        shared_clock.follow(directory)
+        if file is None:
+            shared_clock.follow(directory)
         self.directory = directory
         self.path = file or directory / SQLITE_FILE
         self.now_ns = now_ns

@@ -3,6 +3,7 @@
 A key whose member, customer or parent is missing or forged is not loaded. All functions block.
 """
 
+import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final
@@ -137,6 +138,15 @@ class ApiKey(_KeyOfMember):
     def is_valid(self) -> bool:
         """Whether the key is neither revoked nor expired."""
         return self.is_valid_at(MACHINE.now_ns())
+
+    def expiry_warning(self, now_ns: int) -> str | None:
+        """Says why a new secret for this key does not work, if the key has expired."""
+        if self.revoked_at or self.is_valid_at(now_ns):
+            return None
+        return (
+            "The API key has expired, so its new secret works only after "
+            f"`tallystick gateway restrict {shlex.quote(self.name)} --expires DATE`."
+        )
 
     def is_valid_at(self, now_ns: int) -> bool:
         return not self.revoked_at and not 0 < self.expires_at * 10**9 <= now_ns

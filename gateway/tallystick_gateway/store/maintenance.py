@@ -86,6 +86,12 @@ def check_integrity(database: Database) -> None:
             raise ConfigurationError(f"{database.path} is damaged.")
 
 
+def require_known_schema(path: Path) -> None:
+    """Raises `ConfigurationError` if a later release has written a backup."""
+    with closing(DatabaseEngine(path.parent, file=path)) as engine, engine.transaction() as opened:
+        version_of(opened)
+
+
 def restore(database: Database, path: Path) -> None:
     """Copies a backup, or a `gateway.db`, into an empty database. The rows of an earlier
     release are migrated, which needs the secret.

@@ -18,7 +18,7 @@ from typing import Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.store.directory import is_locked
-from tallystick_proto.clock import PROCESS_CLOCK, since_boot_ns
+from tallystick_proto.clock import PROCESS_CLOCK, MonotonicEvent, since_boot_ns
 
 _FILE: Final = "clock"
 _CONTENT: Final = struct.Struct("<qqI")  # the time, the time of the boot, and the host
@@ -36,7 +36,7 @@ def follow(directory: Path) -> None:
 def publishing(directory: Path) -> Iterator[None]:
     """Keeps this process's time in the directory."""
     follow(directory)
-    stop, last_run_ns = threading.Event(), _read(directory / _FILE)[0]
+    stop, last_run_ns = MonotonicEvent(), _read(directory / _FILE)[0]
 
     def keep_writing(descriptor: int) -> None:
         while not stop.wait(limits.SHARE_CLOCK_EVERY_S):

@@ -130,7 +130,7 @@ RULES: Final[dict[str, AccessRule]] = {
     _CHANGES + "ListChanges": AccessRule("each account's owner; AUDIT"),
     _CHANGES + "WatchChanges": AccessRule("each account's owner; AUDIT"),
     _MONITORING + "GetHealth": AccessRule(
-        "anybody; with details: OPERATE, AUDIT", TokenRequirement.ON_DEMAND
+        "anybody; with details: OPERATE, AUDIT, NODE", TokenRequirement.ON_DEMAND
     ),
     _MONITORING + "ReportBackup": AccessRule("AUDIT"),
     _MONITORING + "GetQuotas": AccessRule("the requested principal; AUDIT"),
@@ -294,6 +294,12 @@ def require_operator_or_auditor(reader: Reader) -> None:
             f"a key of scope {_name(reader.scope)} cannot make this call: use an OPERATE or AUDIT "
             "key"
         )
+
+
+def require_health_reader(reader: Reader) -> None:
+    """Also allows NODE keys, because a shop keeps its OPERATE key offline."""
+    if reader.scope != Scope.NODE:
+        require_operator_or_auditor(reader)
 
 
 def require_auditor(reader: Reader) -> None:

@@ -43,7 +43,7 @@ class MonitoringService(ReadService):
         if not request.with_details:
             return await self.health.report(with_details=False)
         reader = caller.reader()
-        access.require_operator_or_auditor(reader)
+        access.require_health_reader(reader)
         capacity = await self.reads.run(reader.principal, partial(self.capacity.report, reader))
         response = await self.health.report(with_details=True)
         response.details.capacity.CopyFrom(capacity)

@@ -20,8 +20,8 @@ from unittest.mock import Mock
 
 import pytest
 from nacl.exceptions import CryptoError
-from tests.cluster.saved_shop import SavedShop, contents_of, copy
-from tests.cluster.shop_guide import DOCS, model  # noqa: F401 - a fixture
+from tests.cluster.saved_shop import contents_of, copy
+from tests.cluster.shop_guide import DOCS
 from tests.console.conftest import eventually
 from tests.gateway.monitoring.cures import cured, words_of
 
@@ -104,25 +104,6 @@ def recover_as_documented(world, *damages):
     cures, losses = zip(*(documented_rows()[row_name(name)] for name, _ in damages), strict=True)
     assert {"--restore"} & set(cures) <= advised <= {cure.partition(",")[0] for cure in cures}
     assert not [what for what in is_lost if is_lost[what] and what not in " ".join(losses)]
-
-
-@pytest.fixture(scope="module")
-def saved_world(tmp_path_factory, model):  # noqa: F811
-    return SavedShop(tmp_path_factory.mktemp("losses"), model.url)
-
-
-@pytest.fixture
-def world(saved_world):
-    copy(saved_world.root / "saved", saved_world.host.home)
-    saved_world.balances.clear()
-    return saved_world
-
-
-@pytest.fixture
-def _without_nodes(monkeypatch):
-    """Makes a start end after its checks, and a restore leave the nodes alone."""
-    monkeypatch.setattr(command, "run", lambda shop, options, _: run.check(shop, options))
-    monkeypatch.setattr(restore._Restore, "_restore_nodes", lambda _: None)
 
 
 def test_the_manual_has_the_files_of_the_matrix():
@@ -272,11 +253,6 @@ def test_an_interrupted_restore_does_not_sell_and_can_be_repeated(world):
             world.start("shop --restore backup --yes", None)
     assert "was interrupted" in world.follow_advice()
     assert "Later calls are unknown" in str(backup.restore_notice(world.shop.state))
-
-
-@pytest.fixture
-def _without_ledger(monkeypatch):
-    monkeypatch.setattr(BackupWriter, "_copy_ledger", lambda _: None)
 
 
 @pytest.mark.usefixtures("_without_ledger", "_without_nodes")

@@ -33,6 +33,14 @@ def test_lead_and_seller_see_all_keys_and_a_member_sees_its_own(shop):
     assert not any(map(shop.keys.payer, (child, member, rotated)))
 
 
+def test_rotating_an_expired_key_warns(shop):
+    seller, path, main = add_customer(shop, "lapsed")
+    tag = tag_of(shop, main)
+    assert "has expired" not in seller.post(f"{path}/keys/rotate", key=tag).text
+    shop.keys.restrict("lapsed", Restrictions(expires_at=1))
+    assert "has expired" in seller.post(f"{path}/keys/rotate", key=tag).text
+
+
 @pytest.mark.parametrize("is_ticked", [True, False])
 def test_replacing_a_key_ends_the_keys_that_it_made_or_rotated_unless_unticked(shop, is_ticked):
     name = f"leak-{is_ticked}".lower()

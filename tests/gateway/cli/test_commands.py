@@ -16,7 +16,7 @@ from tests.client.cluster_profile import cluster_in
 
 from tallystick import Client, ConfigurationError, LimitWindow, cli
 from tallystick.base import blocking_calls as blocking
-from tallystick_gateway import ApiKeys, Settings, limits
+from tallystick_gateway import ApiKeys, Restrictions, Settings, limits
 from tallystick_gateway import run as run_gateway
 
 Run = Callable[..., Any]
@@ -110,6 +110,11 @@ def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None
     assert (
         ApiKeys(tmp_path / "gateway").payer(rotated)[1].signer.public_key == payer.signer.public_key
     )
+    ApiKeys(tmp_path / "gateway").restrict("acme", Restrictions(expires_at=1))
+    renewed = run("gateway rotate acme")
+    run(renewed["warning"].split("`")[1].removeprefix("tallystick ").replace("DATE", "2099-01-01"))
+    assert ApiKeys(tmp_path / "gateway").payer(renewed["api_key"])
+    assert run("gateway rotate acme")["warning"] is None
     run("gateway revoke acme")
     assert "revoked" in run("gateway rotate acme", exit_code=6)["error"]["message"]
     assert ApiKeys(tmp_path / "gateway").payer(made["api_key"]) is None

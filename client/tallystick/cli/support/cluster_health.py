@@ -21,6 +21,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, T
 from tallystick.limits import SUPPORTED_ROUND_TRIP_S
 from tallystick.reading.node_health import HealthDetails, NodeHealth
 from tallystick.reading.node_status import NodeStatus
+from tallystick.reading.second_node_confirmation import CLOCKS_DIFFER
 from tallystick.transport.tls_failures import TlsFailure
 
 DAY_S: Final = 86_400
@@ -31,7 +32,8 @@ _DIGEST_DEADLINE_S: Final = 900.0
 _WITHOUT_HEALTH: Final = ("0.1.", "0.2.", "0.3.")
 # The same thresholds as in deploy/prometheus/alerts.yml.
 _MAX_LAG_ENTRIES: Final = 1_000
-_MIN_CERTIFICATE_S: Final = 30 * DAY_S
+MIN_CERTIFICATE_S: Final = 60 * DAY_S
+_OTHER_TIME: Final = "its time differs from this machine's clock, which may have jumped"
 _SUPPORTED_MS: Final = SUPPORTED_ROUND_TRIP_S * 1_000
 # A measured round trip includes the time that both nodes take to handle the probe.
 _MEASURING_ERROR_MS: Final = 20
@@ -88,8 +90,9 @@ def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
     try:
         try:
             health = client.health(address, with_details=True, deadline_s=_DEADLINE_S)
-        except (AccessDenied, ConfigurationError):
-            found = replace(found, unchecked="a registered OPERATE or AUDIT key is required (-k)")
+        except (AccessDenied, ConfigurationError) as error:
+            why = "a registered OPERATE or AUDIT key is required (-k)"
+            found = replace(found, unchecked=_OTHER_TIME if CLOCKS_DIFFER in error.details else why)
             health = client.health(address, deadline_s=_DEADLINE_S)
         return replace(found, health=health, not_ready=health.not_ready)
     except TallystickError as error:
@@ -251,6 +254,8 @@ class ClusterHealth:
         elif raft_id in self.voters - self.active:
             why = probe.not_ready if probe else "it was not reached, and no leader replicates to it"
             yield f"Node {raft_id} does not take part: {why}."
+        if probe and probe.unchecked == _OTHER_TIME:
+            yield f"Node {raft_id} refuses reads: {_OTHER_TIME}. Check the clocks."
         if lag > _MAX_LAG_ENTRIES:
             yield f"Node {raft_id} is {lag:,} log entries behind."
         if raft_id in self.capacities:
@@ -270,5 +275,5 @@ def _health_problems(details: HealthDetails) -> Iterator[str]:
     for what, left_s in (("certificate", details.certificate_left_s), ("CA", details.ca_left_s)):
         if left_s <= 0:
             yield f"has an expired {what}"
-        elif left_s < _MIN_CERTIFICATE_S:
+        elif left_s < MIN_CERTIFICATE_S:
             yield f"has a {what} that expires in {counted(left_s // DAY_S, 'day')}"
