@@ -86,7 +86,11 @@ class SpecRows:
         own = (x for x in accounts.values() if x.unit == unit and not x.flags & uncounted)
         totals = accounts[unit].debits_posted, accounts[unit].credits_posted
         credit = sum(x.credit_limit for x in own).to_bytes(32, "little")
-        return b"".join(x.to_bytes(16, "little") for x in totals) + credit
+        return (
+            b"".join(x.to_bytes(16, "little") for x in totals)
+            + credit
+            + bytes([unit in self._rows(Table.DEFERRED_UNIT)])
+        )
 
     def operators(self) -> bytes:
         rows = self._rows(Table.PRINCIPAL).values()

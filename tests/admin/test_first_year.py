@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+from tests.admin.stolen_issuer_key import survive_the_theft
 from tests.cluster.nodes import until
 from tests.cluster.parties import PAYMENT, SET_UP, Parties, Party, kill
 from tests.manual import section
@@ -166,14 +167,14 @@ def found_and_trade(group: Group) -> None:
     for line in ("provider-1\tcertificate authority", "provider-2\tOPERATE key", "issuer of USD"):
         assert line in listed
     said = group.follow("Watch the supply, and back up")
-    assert "issuer of USD, of which 100.00 USD exist" in said["tallystick provider list -k auditor"]
+    assert "issuer of USD, of which 500.00 USD exist" in said["tallystick provider list -k auditor"]
     group.follow("Admit and fund a consumer")
     group.follow("Charge for usage")
     bill, *_, verdict = group.follow("Prove revenue").values()
     assert "1.25 USD" in bill
     assert "Verified." in verdict
     group.follow("Cash out")
-    assert "148.75 USD exist" in parties["c"].run("tallystick provider list -k auditor")
+    assert "498.75 USD exist" in parties["c"].run("tallystick provider list -k auditor")
 
 
 def replace_the_founders(group: Group, newcomers: str) -> None:
@@ -186,7 +187,7 @@ def replace_the_founders(group: Group, newcomers: str) -> None:
     for name, scope in (("auditor", "audit"), ("signup", "register")):
         group.add_key("a", name, scope)
     warned = group.follow("Remove a provider")["tallystick provider remove 1"]
-    for words in ("AUDIT key", "REGISTER key", "holds the certificate", "must keep it", "USD by"):
+    for words in ("AUDIT key", "REGISTER key", "holds the certificate", "USD by"):
         assert words in warned
     group.has_left("a")
     group.check()
@@ -222,6 +223,7 @@ def test_the_ledger_outlives_its_founders(group: Group, newcomers: str) -> None:
     check = group.check
     group.check = lambda: (check(), follower.proofs.members())
 
+    survive_the_theft(group)
     replace_the_founders(group, newcomers)
     keeper = parties[group.keeper]
     listed = json.loads(keeper.run("tallystick provider list --json"))
@@ -237,6 +239,7 @@ def test_the_ledger_outlives_its_founders(group: Group, newcomers: str) -> None:
     assert locust.wait(180) == 0, log.read_text()
     assert "all 160 balances match" in log.read_text()
     keeper.run("tallystick backup ../backup -k auditor")
+    keeper.run("tallystick audit ../backup")
 
     for party in map(parties.__getitem__, group.present):
         kill(party.process)
@@ -254,4 +257,5 @@ def test_the_ledger_outlives_its_founders(group: Group, newcomers: str) -> None:
     outsider = parties["auditor"]
     assert "Verified." in outsider.run("tallystick verify charge.tlog-proof --genesis genesis.bin")
     # C's money is still its own.
-    parties["c"].run("tallystick transfer lab-c.usd bank.usd 1 USD")
+    book = json.loads((acme.home / "tallystick-book.json").read_text())
+    parties["c"].run(f"tallystick transfer lab-c.usd {book['accounts']['acme.usd']['id']} 1 USD")

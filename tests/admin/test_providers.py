@@ -154,8 +154,9 @@ def test_revoking_an_operator_key_says_what_follows(founders):
     founders.sign_all("b")
     assert auditor in json.dumps(founders.run("a", "key registered"))
     founders.run("c", f"key revoke {founders.public_key('a/keys/operator.key')}")
-    for words in (f"keeps the AUDIT key {auditor}", "none is spare", "must keep it"):
+    for words in (f"keeps the AUDIT key {auditor}", "none is spare"):
         assert words in founders.stderr
+    assert "must keep it" not in founders.stderr
     founders.sign_all("b")
     assert "none is spare" in founders.stderr
     assert any(auditor in each for each in founders.run("b", "provider list")["warnings"])
@@ -372,3 +373,39 @@ def test_proposals_can_be_made_with_only_the_ledgers_id(founders):
     profile.write_text(profile.read_text().replace('genesis = "genesis.bin"', setting))
     assert founders.run("b", "rules quorum 3")["receipt"]["missing_signatures"] == 1
     assert "none is spare" in founders.stderr
+
+
+def upgrade_rules(founders):
+    for party in "ac":
+        founders.run(party, "rules upgrade ../approvals.txt")
+
+
+def test_replacing_several_keys_completes_and_voids_their_signatures(founders):
+    upgrade_rules(founders)
+    for name in ("spare-1", "spare-2"):
+        founders.run("b", f"key add {name} --scope operate")
+        founders.sign_all("a")
+    founders.run("b", "rules quorum 1")
+    approve = replace_key(founders, "b")
+    founders.run("b", f"{approve} -k operator.key")
+    assert "loses the signature" in founders.stderr
+    assert [founders.run(each, approve)["missing_signatures"] for each in "ab"] == [1, 0]
+    assert [*founders.scopes().values()] == ["operate"] * 3
+    assert founders.run("a", "proposal list")["orders"] == []
+
+
+def test_the_list_warns_until_each_unit_that_takes_a_ceiling_has_one(founders):
+    def warnings():
+        return [x for x in founders.run("b", "provider list")["warnings"] if "ceiling" in x]
+
+    founders.run("a", "principal new bank")
+    for options in ("USD", "IOU --settled-in USD"):
+        founders.run("a", f"unit new {options} --issuer bank")
+    assert "upgrade the rules" in warnings()[0]
+    upgrade_rules(founders)
+    for party in "ac":
+        founders.run(party, "unit ceiling 0 USD")
+    founders.run("a", "unit allow-replacement USD")
+    assert warnings() == []
+    listed = founders.run("b", "provider list")["units"]
+    assert [(x["ceiling"], x["replaceable"]) for x in listed] == [(None, False), ("0", True)]

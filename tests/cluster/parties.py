@@ -27,7 +27,8 @@ def stop_on_request(environment, **_):
 """
 # Where a command's output has the value for each of the guides' placeholders.
 _PRINTED = {
-    "PROPOSAL": ("key add", r"proposal +(\d+-\w+)"),
+    "PROPOSAL": ("(key add|account suspend)", r"proposal +(\d+-\w+)"),
+    "SUCCESSOR": ("unit consent", r"replace-issuer\s+USD\s+(\w{32})"),
     "HOLD": ("reserve", r"hold +(\w{32})"),
     "SEQUENCE": ("history", r"(?m)^(\d+)\t.*1\.25"),
     "REQUEST_FINGERPRINT": ("(node request|provider request-key)", r"fingerprint +(\w{40})"),

@@ -59,3 +59,12 @@ def test_old_payments_are_not_repeated_and_the_backup_continues():
         run("backup", "backup", "-k", "auditor")
     assert run("restore", "backup")["last_sequence"] > 22
     run("audit", "backup")
+
+
+def test_the_operators_in_office_upgrade_the_rules():
+    with running_node() as auditor:
+        assert run("rules", "upgrade", "approvals.txt", "--profile", "b")["approved"] == 1
+        assert run("rules", "upgrade", "approvals.txt")["version"] == 4
+        assert auditor.accounts.balance("bob.usd") == BOBS_BALANCE
+        run("backup", "backup", "-k", "auditor")
+    run("audit", "backup")

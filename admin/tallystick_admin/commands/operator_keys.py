@@ -44,6 +44,10 @@ from tallystick_node.admin.join import FEWEST_DIGITS, FINGERPRINT_DIGITS, matche
 from tallystick_node.directory_sync import replace_file
 
 _FORMAT: Final = "tallystick/operator-key-request/v1"
+_SIGN_LAST: Final = (
+    "An old key still works. If {} is among the approvers, it must run this command last, or "
+    "again: an old key can withdraw its approval, and each revocation voids it."
+)
 
 
 def request_key(
@@ -122,6 +126,8 @@ def approve_key(
             review(providers, records, _other_keys(providers, new))
             signed = propose(opened, records)
             missing, facts = signed.receipt.missing_signatures, signed.facts
+            if missing and records != [new] and providers.rules_in_force().signatures_are_revocable:
+                facts.append(("note", _SIGN_LAST.format(providers.label(new.principal))))
     summary = "The new key is in force. Make a backup now: earlier ones do not know this key."
     if missing:
         summary = f"Not in force yet: {counted(missing, 'more operator')} must run this command."

@@ -37,7 +37,7 @@ def list_providers(options: Options) -> None:
     """Show who holds which power: nodes, operators, their keys, CAs and the units' issuers.
 
     Without an OPERATE or AUDIT key, it shows only the nodes and the CAs. With an AUDIT key, it
-    also shows each unit's money issued, credit granted and credit used.
+    also shows how much credit is in use.
     """
     with command_errors(), options.session() as opened:
         _, authorities, membership = load_ledger_info(opened, to_change=False)

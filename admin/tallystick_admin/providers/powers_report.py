@@ -5,21 +5,17 @@ from typing import Final
 
 from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.group import Group, minority_warnings, quorum_warnings
-from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.pending_votes import adds_vote, summarize
 from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.providers import Providers, provider_name
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.powers import Powers
-from tallystick.texts.amounts import format_amount
 from tallystick_admin.certificates import ListedAuthority, authorities_in
-from tallystick_admin.providers.supply import Supply, read_supplies
+from tallystick_admin.providers.units import read_units, unit_warnings
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.records import NodeRole, Scope
-from tallystick_ledger.state_rows import UnitRow
 
-# The number of units that a warning names.
-_NAMED_UNITS: Final = 10
 _INCOMPLETE: Final = (
     "This list is incomplete: only an OPERATE or AUDIT key may read the operators, their keys and "
     "the units."
@@ -32,7 +28,8 @@ def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -
     group = Group.read(providers.opened.client, powers, membership.table)
     warnings = [*group.warnings, *_warnings(providers, authorities)]
     next_id = max(membership.known) + 1
-    supplies = read_supplies(providers.opened.client, powers.units if powers else ())
+    units = read_units(providers.opened.client, powers.units if powers else ())
+    warnings += unit_warnings(providers, units)
     data = {
         "complete": powers is not None,
         "quorum": powers and powers.quorum,
@@ -50,10 +47,7 @@ def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -
         "authorities": [
             {"fingerprint": x.fingerprint.hex(), "holder": x.holder or None} for x in authorities
         ],
-        "units": [
-            json_fields(each, "symbol unit issuer") | _supply_data(supplies.get(each.unit))
-            for each in (() if powers is None else powers.units)
-        ],
+        "units": [each.data() for each in units],
         "waiting": [*group.waiting.values()],
         "warnings": warnings,
     }
@@ -71,7 +65,8 @@ def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -
     rows.sort(key=lambda row: (not row[0].startswith("provider-"), len(row[0]), row[0]))
     summary = f"{counted(len(membership.members), 'node')}."
     if powers is not None:
-        rows += (_issuer_row(providers, each, supplies.get(each.unit)) for each in powers.units)
+        name = providers.opened.book.principal_name
+        rows += ((name(x.row.issuer), x.describe_power(), x.row.issuer.hex()) for x in units)
         summary += (
             f" {counted(len(powers.operators), 'operator')}, of whom {powers.quorum} must sign."
         )
@@ -81,35 +76,6 @@ def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -
         [*group.facts, *(("warning", each) for each in warnings)],
         Table(("holder", "power", "which"), rows),
     )
-
-
-def describe_issuers(providers: Providers) -> str:
-    """Returns the first units with their issuers, or "" if there are none."""
-    units = () if providers.powers is None else providers.powers.units
-    name = providers.opened.book.principal_name
-    shown = [f"{each.symbol} by {name(each.issuer)}" for each in units[:_NAMED_UNITS]]
-    return join_names(shown + ["others"] * (len(units) > _NAMED_UNITS))
-
-
-def _supply_data(supply: Supply | None) -> dict[str, object]:
-    return {
-        "supply": supply and str(supply.total),
-        "issued": supply and str(supply.issued),
-        "credit_granted": supply and str(supply.credit_granted),
-        "credit_used": supply and str(supply.credit_used),
-    }
-
-
-def _issuer_row(providers: Providers, unit: UnitRow, supply: Supply | None) -> tuple[str, str, str]:
-    power = f"issuer of {unit.symbol}"
-    if supply is not None:
-        total, issued, granted, used = (
-            format_amount(each, unit.symbol, unit.exponent)
-            for each in (supply.total, supply.issued, supply.credit_granted, supply.credit_used)
-        )
-        power += f", of which {total} exist: {issued} issued, "
-        power += f"{granted} credit granted, {used} credit used"
-    return providers.opened.book.principal_name(unit.issuer), power, unit.issuer.hex()
 
 
 def _describe_role(group: Group, node: Member) -> str:
@@ -155,8 +121,6 @@ def _key_warnings(providers: Providers, powers: Powers) -> Iterator[str]:
         yield from (f"Proposal {summarize(providers, each)} would add a vote." for each in joins)
         count = len(powers.operators)
         yield from minority_warnings(count + len(joins), powers.quorum, count)
-    if issuers := describe_issuers(providers):
-        yield f"An issuer alone can issue any amount, and its unit is a claim on it: {issuers}."
     if len(powers.units) >= MAX_PAGE_RECORDS:
         yield f"Only the first {MAX_PAGE_RECORDS:,} units are listed."
     if any(each.scope is Scope.AUDIT for each in powers.keys):

@@ -13,7 +13,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.reading.powers import Powers
 from tallystick_admin.certificates import authorities_in
-from tallystick_admin.providers.powers_report import describe_issuers
+from tallystick_admin.providers.units import describe_issuers
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.records import (
     Key,
@@ -177,5 +177,8 @@ def _other_powers(
             f"{', and no other AUDIT key is left' if is_last else ''}. Make sure that another "
             "provider runs one."
         )
-    if issuers := describe_issuers(providers):
-        yield f"If {name} is behind an issuer, it can still issue that unit: {issuers}."
+    if issuers := describe_issuers(providers, providers.powers.units if providers.powers else ()):
+        yield (
+            f"If {name} is behind an issuer, it can still issue that unit: {issuers}."
+            " `tallystick unit replace-issuer` replaces an issuer that has allowed it."
+        )

@@ -257,7 +257,8 @@ class Kernel:
     def supply(self, unit: bytes) -> bytes | None:
         """Returns a unit's totals as little-endian integers, or None if it does not exist.
 
-        They are money issued (16 bytes), money burned (16) and credit granted (32).
+        They are money issued (16 bytes), money burned (16), credit granted (32) and whether the
+        unit is deferred (1).
         """
 
     def approves_upgrade(self, envelopes: bytes) -> bool:

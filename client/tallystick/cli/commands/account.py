@@ -5,16 +5,19 @@ from typing import Annotated, Any
 
 import typer
 
+from tallystick.building.draft import build
 from tallystick.cli.commands.introduce import introduction_report
 from tallystick.cli.support.address_book import AccountEntry, ReplaceOption, require_name
 from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.options import Options, receipt_data, session
 from tallystick.cli.support.output import CommandFailed, Table, json_amounts, json_fields
+from tallystick.cli.support.proposals import propose
 from tallystick.cli.support.session import Session, read_accounts
 from tallystick.errors import InvalidArgument
 from tallystick.profile import find_key
 from tallystick.texts.text_files import write_text
 from tallystick_ledger.ids import AccountId
+from tallystick_ledger.records import Suspend, SuspendOperation
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
 app = typer.Typer(no_args_is_help=True, help="Open, show, freeze and close accounts.")
@@ -246,8 +249,8 @@ def suspend(options: Options, account: _Account, reference: _Reference) -> None:
     """Suspend any account. Requires the operators' approval."""
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
-        receipt = opened.client.accounts.suspend(found, reference)
-    options.signed(receipt, f"Suspended {account}.", account=account)
+        signed = propose(opened, [build(Suspend, SuspendOperation.SUSPEND, found, reference)])
+    options.signed(signed.receipt, f"Suspended {account}.", signed.facts, account=account)
 
 
 @app.command()
@@ -255,8 +258,8 @@ def resume(options: Options, account: _Account, reference: _Reference) -> None:
     """Lift an account's suspension. Requires the operators' approval."""
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
-        receipt = opened.client.accounts.resume(found, reference)
-    options.signed(receipt, f"Resumed {account}.", account=account)
+        signed = propose(opened, [build(Suspend, SuspendOperation.RESUME, found, reference)])
+    options.signed(signed.receipt, f"Resumed {account}.", signed.facts, account=account)
 
 
 @app.command()

@@ -170,7 +170,9 @@ def accept(
         ids = {"principal": opened.client.principal.hex(), "ledger": opened.client.ledger_id.hex()}
     options.report(
         {"name": invited.name, **ids},
-        f"Joined as {invited.name}. Keep a copy of {opened.directory / KEYS_DIRECTORY}.",
+        f"Joined as {invited.name}. Keep a copy of {opened.directory / KEYS_DIRECTORY}. "
+        "Nobody can reset a lost key, unless you first run `tallystick key add vault --scope "
+        "recovery` and store that key elsewhere.",
         [*ids.items()],
     )
 

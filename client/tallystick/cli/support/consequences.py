@@ -24,6 +24,7 @@ from tallystick_ledger.records import (
     ReferenceWindow,
     Scope,
 )
+from tallystick_ledger.rules import THIRD
 
 _Records = Sequence[Record | Raw]
 _Votes = dict[PublicKey, PrincipalId]  # the operator of each OPERATE key
@@ -123,7 +124,8 @@ def _genesis_warnings(
     if (genesis := opened.client.genesis) is None or powers is None:
         return
     had, has = ({*genesis.operators} & each.keys() for each in (before, after))
-    for key in sorted(had - has):
+    still_needed = had - has if had - has and providers.rules_in_force().version < THIRD else ()
+    for key in sorted(still_needed):
         yield (
             f"The key {key_name(opened.directory, key)} is in the genesis. An upgrade of the rules "
             f"needs {genesis.operator_quorum} of the {len(genesis.operators)} genesis keys even "

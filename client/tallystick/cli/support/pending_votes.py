@@ -1,7 +1,7 @@
 """Finds the pending proposals with which somebody could gain a vote, or keep a stolen one.
 
-Nobody can withdraw a signature, and it counts for its operator even after that operator's key has
-been replaced. A proposal therefore stays dangerous until it expires.
+Before rules version 4, nobody can withdraw a signature, and it counts for its operator even after
+that operator's key has been replaced. A proposal then stays dangerous until it expires.
 """
 
 from collections.abc import Iterator, Sequence
@@ -49,11 +49,20 @@ def pending_warnings(
         if order.record in records:
             yield from replaced_key_warnings(providers, order)
         elif signers := [providers.label(x) for x in order.signers if x in rekeyed]:
-            yield (
-                f"Proposal {summarize(providers, order)} stays open, and the signature of "
-                f"{join_names(signers)} counts as long as it has any OPERATE key. If the old key "
-                "was stolen, nobody must sign that proposal."
-            )
+            yield _effect_of_revocation(providers, order, join_names(signers))
+
+
+def _effect_of_revocation(providers: Providers, order: Order, signers: str) -> str:
+    if providers.rules_in_force().signatures_are_revocable:
+        return (
+            f"Proposal {summarize(providers, order)} loses the signature of {signers}. If that "
+            "signature is genuine, it must be given again afterwards."
+        )
+    return (
+        f"Proposal {summarize(providers, order)} stays open, and the signature of {signers} counts "
+        "as long as it has any OPERATE key. If the old key was stolen, nobody must sign that "
+        "proposal."
+    )
 
 
 def replaced_key_warnings(providers: Providers, order: Order) -> Iterator[str]:
@@ -76,12 +85,15 @@ def require_one_newcomer(providers: Providers, records: _Records) -> None:
     names = [each.name for each in signing]
     gives_vote = any(adds_vote(x.record, powers) and _is_completed_by(x, own) for x in signing)
     if gives_vote and (others := _other_new_votes(powers, pending, records)):
+        remedy = "wait until that proposal expires"
+        if providers.rules_in_force().signatures_are_revocable:
+            remedy = f"ask them to run `tallystick proposal withdraw {others[0].number}`"
         raise CommandFailed(
             f"Nothing was signed, because proposal {summarize(providers, others[0])} adds a vote "
             f"too. {_ONE_AT_A_TIME}",
             advice="Ask its signers whose key that is. If it is another party's, run `tallystick "
             f"proposal sign` with {' and then '.join(names)}, and then this command again. "
-            "Otherwise wait until that proposal expires.",
+            f"Otherwise {remedy}.",
         )
 
 

@@ -17,6 +17,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.reading.powers import Powers
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PrincipalId, operator_principal
+from tallystick_ledger.rules import FIRST, Rules
 from tallystick_ledger.state_rows import KeyRow
 
 _READ_WITHIN_S: Final = 5.0
@@ -85,6 +86,11 @@ class Providers:
     def keys(self) -> tuple[KeyRow, ...]:
         """The operators' active keys, or none if they could not be read."""
         return () if self.powers is None else self.powers.keys
+
+    def rules_in_force(self) -> Rules:
+        """Reads the ledger's rules. If that fails, returns the first, which need most warnings."""
+        status = try_read(lambda: self.opened.client.status(deadline_s=_READ_WITHIN_S), None)
+        return Rules.of(FIRST if status is None else status.rules_version)
 
     def name(self, principal: PrincipalId) -> str:
         """Returns a name for an operator that `--principal` accepts."""

@@ -142,12 +142,21 @@ impl Kernel {
     }
 
     /// Returns a unit's totals as little-endian integers: money issued (16 bytes), money burned
-    /// (16) and credit granted (32).
+    /// (16), credit granted (32) and whether the unit is deferred (1).
     pub fn supply(&self, unit: Id16) -> Option<Vec<u8>> {
-        let unit = self.state.units.find_row(unit)?;
+        let slot = self.state.units.find(unit)?;
+        let is_deferred = vec![u8::from(self.state.netting.contains_key(&slot))];
+        let unit = self.state.units.get(slot);
         let issuance = self.state.accounts.get(unit.account);
         let posted = [issuance.debits_posted, issuance.credits_posted].map(u128::to_le_bytes);
-        Some([posted.concat(), unit.credit_granted.to_le_bytes()].concat())
+        Some(
+            [
+                posted.concat(),
+                unit.credit_granted.to_le_bytes(),
+                is_deferred,
+            ]
+            .concat(),
+        )
     }
 
     /// Returns the sequence number and timestamp of the record that used an idempotency key.
