@@ -226,8 +226,7 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetAccounts(self, request, context):
-        """Deprecated: use GetRows.
-        """
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -239,21 +238,20 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetChannels(self, request, context):
-        """Deprecated: use GetRows.
-        """
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetDisputes(self, request, context):
-        """Deprecated: use GetRows. Lists the disputes of payments that a principal made or received.
+        """Lists the disputes of payments that a principal made or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetGrants(self, request, context):
-        """Deprecated: use GetRows. Lists the grants that a principal gave or received.
+        """Lists the grants that a principal gave or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -313,14 +311,14 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetMandates(self, request, context):
-        """Deprecated: use GetRows. Lists the mandates that a principal gave or received.
+        """Lists the mandates that a principal gave or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetClaims(self, request, context):
-        """Deprecated: use GetRows. Lists the claims that a principal owes or is owed.
+        """Lists the claims that a principal owes or is owed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

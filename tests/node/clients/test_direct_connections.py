@@ -346,7 +346,7 @@ async def test_garbage_gets_response_and_bad_signatures_close_connection(tmp_pat
 async def test_host_is_limited_to_half_of_free_direct_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(direct_connections, "max_direct_connections", lambda: 8)
+    monkeypatch.setattr("tallystick_node.capacities.max_direct_connections", lambda: 8)
     async with ledger(tmp_path) as (node, layout, client):
         open_links = [await connect(node, layout) for _ in range(4)]
         with pytest.raises(ConnectionError):
