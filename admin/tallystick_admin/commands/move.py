@@ -40,7 +40,11 @@ from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import JoiningError
-from tallystick_node.peers.certificates import is_valid_certificate
+from tallystick_node.peers.certificates import (
+    current_certificate,
+    is_valid_certificate,
+    trusted_authorities,
+)
 from tallystick_node.peers.identity import NodeIdentity
 
 MOVE_FILE: Final = "move.json"
@@ -119,8 +123,10 @@ def _build_move_request(identity: NodeIdentity, directory: Path, place: NodeAddr
                 "Pass that address, or delete the file"
             )
     until_ns = time.time_ns() + VALID_NS
-    file = JoinFile(identity.genesis, identity.raft_id, until_ns, b"", identity.ca_pem)
-    file = replace(file, former_certificate=identity.certificate_pem)
+    file = JoinFile(
+        identity.genesis, identity.raft_id, until_ns, b"", trusted_authorities(identity)
+    )
+    file = replace(file, former_certificate=current_certificate(identity))
     file = with_proposal(file, directory, place, NodeOperation.CHANGE)
     write_text(path, file.text)
     return file
@@ -135,7 +141,9 @@ def _await_record(file: JoinFile, identity: NodeIdentity, config: NodeConfig) ->
     nearby = listed | {config.raft_id: local_address(config.listen_client)}
     addresses, deadline_s = file.details.addresses, time.monotonic() + _RECORDED_WITHIN_S
     while not any(
-        has_recorded_address(file.genesis, identity.ca_pem, endpoints, file.raft_id, addresses)
+        has_recorded_address(
+            file.genesis, trusted_authorities(identity), endpoints, file.raft_id, addresses
+        )
         for endpoints in dict.fromkeys(tuple(each.values()) for each in (nearby, listed, recorded))
     ):
         if time.monotonic() > deadline_s:
@@ -152,7 +160,7 @@ def _install(
     """Installs an approved move's certificate, and updates the settings and the key backup."""
     directory, old = config.directory, config.nodes[config.raft_id]
     key = identity.member.transport_identity
-    if not is_valid_certificate(file.certificate, key, identity.ca_pem):
+    if not is_valid_certificate(file.certificate, key, trusted_authorities(identity)):
         raise JoiningError("the certificate in the file is not signed by a CA that the node trusts")
     settings = tomlkit.parse(read_text(directory / CONFIG_FILE, error_type=InvalidArgument))
     own = settings.setdefault("nodes", {}).setdefault(str(config.raft_id), {})

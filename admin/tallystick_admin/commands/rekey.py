@@ -25,6 +25,7 @@ from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import JoiningError
+from tallystick_node.peers.certificates import current_certificate, trusted_authorities
 from tallystick_node.peers.identity import NodeIdentity
 
 
@@ -74,8 +75,8 @@ def _stage_new_keys(directory: Path) -> JoinFile:
         shutil.rmtree(path.parent)  # left over from an interrupted run
     own = config.nodes[config.raft_id]
     until_ns = time.time_ns() + VALID_NS
-    file = JoinFile(identity.genesis, config.raft_id, until_ns, b"", identity.ca_pem)
-    file = replace(file, former_certificate=identity.certificate_pem)
+    file = JoinFile(identity.genesis, config.raft_id, until_ns, b"", trusted_authorities(identity))
+    file = replace(file, former_certificate=current_certificate(identity))
     answer = make_keys(file, path.parent, NodeAddresses(own.client, own.peer), NodeOperation.CHANGE)
     write_text(path, answer.text)
     return answer

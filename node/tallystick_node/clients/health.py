@@ -180,6 +180,8 @@ class Health:
         """Returns a reason for not being ready that is known without asking the other nodes."""
         if self.is_stopping:
             return _STOPPING
+        if seconds_left(self._identity) <= 0:
+            return "its certificate has expired"
         if self._identity.raft_id not in self.membership().voters:
             return "it is not a voter"
         if not self._replica.fitness.is_known_current():

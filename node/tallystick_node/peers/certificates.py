@@ -7,7 +7,7 @@ use the current file, and existing ones stay open. The CAs in `ca.pem` are reloa
 
 Three TLS libraries serve a node, and their parsers differ. A changed file is therefore parsed once,
 and the libraries get it re-encoded. The previous certificate stays in use until the new one has
-loaded. An unusable file (partly written, for another key or from an untrusted CA) is logged.
+loaded. An unusable file, such as a partial, expired or foreign one, is logged.
 
 An expired certificate blocks all new peer and client connections, and a cluster's certificates
 usually expire on the same day. The node therefore warns daily, starting `CERTIFICATE_WARNING_DAYS`
@@ -15,7 +15,9 @@ before expiry.
 """
 
 import asyncio
+import math
 import os
+import re
 import ssl
 import threading
 import time
@@ -72,6 +74,7 @@ class _CredentialFiles:
         self._paths = path, path.with_name(CA_CERTIFICATE_FILE)
         self._lock = threading.Lock()
         self._seen: list[bytes] = []
+        self._retry_at_s = math.inf  # when a refused certificate becomes valid
         try:
             self._loaded = _load(
                 _reencode(certificate_pem), _reencode(ca_pem), _reencode_key(key_pem)
@@ -83,7 +86,7 @@ class _CredentialFiles:
         # After an OSError, such as too many open files, the next call tries again.
         with self._lock, suppress(OSError):
             found = [_read_file(path) for path in self._paths]
-            if found != self._seen:
+            if found != self._seen or time.time() >= self._retry_at_s:
                 self._reload_authorities(found[1])
                 self._reload_certificate(found[0])
                 self._seen = found
@@ -98,15 +101,39 @@ class _CredentialFiles:
             _log.warning("the CA's file cannot be used", why=str(error), do=_RESTORE_CA)
 
     def _reload_certificate(self, content: bytes) -> None:
-        loaded = self._loaded
+        loaded, self._retry_at_s = self._loaded, math.inf
         try:
             pem, key = _reencode(content), transport_identity(loaded.certificate_pem)
             if not is_valid_certificate(pem, key, loaded.ca_pem):
                 raise ValueError("it is for another key, or from a CA that is not in ca.pem")
             if pem != loaded.certificate_pem:
+                self._check_replacement(pem)
                 self._loaded = _load(pem, loaded.ca_pem, loaded.key_pem)
         except _MALFORMED as error:
             _log.warning("the certificate's file cannot be used", why=str(error), do=_REPLACE)
+
+    def _check_replacement(self, pem: bytes) -> None:
+        """Raises ValueError if clients and peers accept the loaded certificate, but not this."""
+        now_s, loaded = time.time(), self._loaded.certificate_pem
+        if _expiry_s(loaded) <= now_s:
+            return
+        if _expiry_s(pem) <= now_s:
+            raise ValueError("it has expired")
+        if (names := _node_names(loaded)) and names.isdisjoint(_node_names(pem)):
+            raise ValueError(f"it lacks the name {min(names)}")
+        start = x509.load_pem_x509_certificate(pem).not_valid_before_utc
+        if start.timestamp() > now_s:
+            self._retry_at_s = start.timestamp()
+            raise ValueError(f"it is not valid before {start}, and will be loaded then")
+
+
+def _node_names(certificate_pem: bytes) -> set[str]:
+    """Returns the names of the form `node-1` in a certificate, which peers check."""
+    extensions = x509.load_pem_x509_certificate(certificate_pem).extensions
+    with suppress(x509.ExtensionNotFound):
+        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        return {x for x in names.get_values_for_type(x509.DNSName) if re.fullmatch(r"node-\d+", x)}
+    return set()
 
 
 # All parts of a node share one instance, so that its ports switch together.

@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 import time
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -55,6 +56,24 @@ async def test_an_edited_certificate_is_served_and_an_unusable_one_is_not(tmp_pa
                 path.write_bytes(content)
                 assert await served(port) == {pem}
             assert sum("file cannot be used" in each["event"] for each in logs) == 1
+
+
+async def test_only_a_certificate_that_works_now_replaces_a_working_one(tmp_path, monkeypatch):
+    now_s, day_s = int(time.time()), 86_400
+    ca = pki.make_ca(now_ns=(now_s - 1_000 * day_s) * 10**9)
+    async with running_node(tmp_path) as port:
+        path, first = port.node.identity.certificate_path, port.node.identity.certificate_pem
+        path.with_name("ca.pem").write_bytes(port.layout.ca_pem + ca.certificate_pem)
+        for name, days in (("other", 0), ("node-1", -900), ("node-1", 30)):
+            old, names = pki._load_certificate(first), pki._alternative_names([name])
+            pem = pki._sign_again(ca, old, names, (now_s + days * day_s) * 10**9)
+            path.write_bytes(pem)
+            assert await served(port) == {first}
+        monkeypatch.setattr(certificates, "time", Mock(time=lambda: now_s))
+        now_s += 30 * day_s
+        assert await served(port) == {pem}
+        now_s += 900 * day_s
+        assert await port.node.health.check() == "its certificate has expired"
 
 
 @pytest.mark.parametrize("form", ["unix:node.sock", "unix-abstract:{address}", "ipv4:{address}"])

@@ -10,7 +10,8 @@ from tallystick_node.clients.health import Health, LastBackup
 from tallystick_node.clients.health_service import READINESS_SERVICE, HealthService
 
 
-async def test_a_watcher_that_does_not_read_blocks_no_check() -> None:
+async def test_a_watcher_that_does_not_read_blocks_no_check(monkeypatch) -> None:
+    monkeypatch.setattr("tallystick_node.clients.health.seconds_left", lambda _: 1)
     health = Health(
         Mock(raft_id=1),
         Mock(read_index=AsyncMock()),

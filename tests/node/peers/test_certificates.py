@@ -19,6 +19,7 @@ from tests.node.replica_tools import Cluster, Node
 from tallystick_admin import pki
 from tallystick_node.peers.certificates import (
     TlsContexts,
+    _CredentialFiles,
     current_certificate,
     seconds_left,
     watch_certificate,
@@ -33,6 +34,12 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     made = Cluster(tmp_path)
     yield made
     await made.stop()
+
+
+@pytest.fixture
+def loads_expired(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets an expired file stand in for a certificate that has expired since it was loaded."""
+    monkeypatch.setattr(_CredentialFiles, "_check_replacement", lambda *_: None)
 
 
 def replace_certificate(node: Node, *, days_old: float) -> None:
@@ -86,6 +93,7 @@ async def until_logged(logs: Sequence[Mapping[str, object]], why: str) -> None:
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.usefixtures("loads_expired")
 async def test_node_warns_60_days_before_certificate_expiry(cluster: Cluster) -> None:
     node = cluster.nodes[1]
     for left, expected in ((61, []), (59.5, [("warning", 59)]), (-0.5, [("error", None)])):
@@ -123,6 +131,7 @@ async def test_direct_connections_never_serve_invalid_certificate(cluster: Clust
     assert served(certificates) == newer
 
 
+@pytest.mark.usefixtures("loads_expired")
 async def test_renewed_certificates_load_without_restart(cluster: Cluster) -> None:
     """Expired certificates disconnect the nodes, which log it and recover without a restart."""
     for node in cluster.nodes.values():
