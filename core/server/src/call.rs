@@ -212,7 +212,10 @@ impl Call {
                 }
                 Ok(None) => {
                     // As in gRPC's own servers, an incomplete last message is ignored.
-                    events.extend(self.is_input_complete.then_some(Event::EndOfInput(None)));
+                    if self.is_input_complete {
+                        events.push(Event::EndOfInput(None));
+                        self.input = BytesMut::new(); // one byte would keep the whole buffer
+                    }
                     break;
                 }
                 Err(status) => {

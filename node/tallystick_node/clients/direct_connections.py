@@ -27,6 +27,7 @@ from typing import Final
 import structlog
 
 from tallystick_node.capacities import Pool, connection_name
+from tallystick_node.clients.port_quotas import PortQuotas, Slot
 from tallystick_node.clients.stream_window import StreamWindow
 from tallystick_node.limits import (
     HANDSHAKE_TIMEOUT_MS,
@@ -68,7 +69,7 @@ class DirectConnections:
         self._identity = identity
         self._pipeline = pipeline
         self._listener = Listener(self._accept)
-        self._room = pipeline.connections.capacities[Pool.DIRECT_CONNECTIONS]
+        self._quotas = PortQuotas(pipeline.connections.capacities)
         self._tasks: set[asyncio.Task[None]] = set()
         self._clients: set[_ClientConnection] = set()
         self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client TLS")
@@ -108,13 +109,14 @@ class DirectConnections:
             connection.close()
             return
         name = connection_name(host, port)
-        if not self._room.try_acquire(name, 1):
+        slot = Slot(Pool.DIRECT_CONNECTIONS, name)
+        if not self._quotas.try_acquire(slot):
             connection.close()
             return
         task = asyncio.get_running_loop().create_task(self._serve(connection, name))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(lambda _: self._room.release(name, 1))
+        task.add_done_callback(lambda _: self._quotas.release(slot))
 
     async def _serve(self, connection: socket.socket, name: str) -> None:
         client = _ClientConnection(self._pipeline, name)

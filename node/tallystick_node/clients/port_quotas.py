@@ -1,4 +1,4 @@
-"""Counts the client port's connections and calls against the pools of capacities.py."""
+"""Counts clients' connections and calls against the pools of capacities.py."""
 
 import math
 import time

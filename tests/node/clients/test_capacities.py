@@ -58,8 +58,7 @@ async def test_another_host_pays_beside_leaked_connections(port, pool, share):
         await until_full(port, pool, share)
         async with port.channel() as channel:
             await port.assert_serves(channel)
-    if pool is Pool.CONNECTIONS:
-        assert [each["client"] for each in logs if "pool" in each] == [f"ipv4:{OTHER_HOST}"]
+    assert [each["client"] for each in logs if "pool" in each] == [f"ipv4:{OTHER_HOST}"]
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ import psutil
 import pytest
 from tests.hostile.http2 import (
     DATA,
+    END_STREAM,
     PING,
     RST_STREAM,
     SETTINGS,
@@ -141,6 +142,20 @@ async def test_input_that_no_handler_will_read_is_not_kept(serve, service, metho
                 await asyncio.to_thread(connection.send, frame(DATA, 0, stream, bytes(16_000)) * 64)
             connection.send(PING_FRAME)
             await receives(connection, lambda: frames(connection, PING))
+            assert process.memory_info().rss - before < 32 * MIB
+
+
+@pytest.mark.thorough
+async def test_a_stray_last_byte_does_not_keep_its_requests_buffer(serve, service):
+    body, process = compressed(gzip.compress(b"") + bytes(1_000_000)), psutil.Process()
+    async with serve() as port:
+        with await ready(port) as connection:
+            before = process.memory_info().rss
+            for count, stream in enumerate(range(1, 120, 2), 1):
+                connection.call(stream, ONCE, ("grpc-encoding", "gzip"))
+                await asyncio.to_thread(connection.data, stream, body[:-1], patience_s=30)
+                connection.send(frame(DATA, END_STREAM, stream, bytes(2)))
+                await until(lambda n=count: service.waiting == n)
             assert process.memory_info().rss - before < 32 * MIB
 
 

@@ -22,7 +22,7 @@ from tallystick_proto.v1.ledger_pb2_grpc import LedgerStub
 
 pytestmark = pytest.mark.thorough
 
-CONNECTIONS_PER_SOURCE = 100
+CONNECTIONS_PER_SOURCE = 8
 SIGNATURE_OFFSET = 192
 
 
@@ -118,4 +118,5 @@ async def test_the_proxy_limits_the_connections_of_each_source(port, proxy):
 
     with ExitStack() as stack:
         assert await asyncio.to_thread(leak) == CONNECTIONS_PER_SOURCE
+        assert CONNECTIONS_PER_SOURCE * limits.MAX_CONNECTION_STREAMS < limits.MAX_OPEN_CALLS // 2
         await port.assert_serves(port.channel(proxy))
