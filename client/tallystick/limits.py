@@ -93,8 +93,11 @@ KEEPALIVE_TIMEOUT_MS: Final = 5_000
 SILENCE_S: Final = 1.5
 MAX_SILENCE_S: Final = 60.0
 # The lifetime of a read token. Nodes accept 60 s plus 5 s of skew, so half of that tolerates 30 s
-# of skew in either direction. Each attempt signs a new token.
+# of skew in either direction.
 READ_TOKEN_LIFETIME_S: Final = 32
+# The same request reuses a token for up to this long, and the size of the tokens and requests kept.
+READ_TOKEN_REUSE_S: Final = 2
+MAX_REUSED_TOKEN_BYTES: Final = 256 << 10
 
 # Retry backoff: the delay doubles up to the maximum, with jitter over its upper half.
 BACKOFF_FIRST_S: Final = 0.02

@@ -220,6 +220,8 @@ SNAPSHOT_EVERY_NS: Final = 14 * 86_400 * 10**9
 SURVEYED_NOTES: Final = 32
 # Decompressed chunks kept in memory: usually 8 MiB, and 40 MiB with the largest blocks.
 CACHED_CHUNKS: Final = 32
+# Segments whose verified chunks are remembered, at 2.5 KiB for each 64 MiB of log.
+FINGERPRINTED_SEGMENTS: Final = 8_192
 # The scrubber's default rate, which covers 180 GB of log a day, and its pause after each pass.
 SCRUB_BYTES_PER_S: Final = 2 * _MIB
 SCRUB_PAUSE_S: Final = 3600.0
@@ -490,6 +492,8 @@ MAX_READ_ROWS: Final = 4_096
 MAX_READ_GRANTS: Final = 1_024
 # A read request: the maximum ids plus overhead. Larger ones are rejected before hashing.
 MAX_READ_REQUEST_BYTES: Final = MAX_READ_IDS * 16 + 1 * _KIB
+# Entries in each cache of read tokens' signatures or of keys' rows, about 2 MB.
+CACHED_READERS: Final = 4_096
 # The pause between two state digests, as a multiple of the time to compute one.
 DIGEST_PAUSES: Final = 4
 DIGEST_VALID_S: Final = 60.0  # for callers that accept a cached digest

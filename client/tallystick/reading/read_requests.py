@@ -38,6 +38,7 @@ from tallystick.reading.envelope_lookup import (
 from tallystick.reading.follower_choice import FollowerChoice
 from tallystick.reading.netting_state import NettingState, decode_netting
 from tallystick.reading.node_status import NodeStatus, decode_status
+from tallystick.reading.read_tokens import ReadTokens
 from tallystick.reading.row_codec import decode_present_rows, decode_rows, id_batches
 from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Receipt
@@ -67,10 +68,8 @@ from tallystick_ledger.ids import (
     ChannelId,
     HoldId,
     LedgerId,
-    TimestampNs,
 )
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.signing import read_token
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import (
     AccountRow,
@@ -84,6 +83,7 @@ from tallystick_ledger.state_rows import (
 from tallystick_proto.v1 import ledger_pb2
 
 _LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
+_LEAST_TOKEN_LIFE_S: Final = limits.READ_TOKEN_LIFETIME_S - limits.READ_TOKEN_REUSE_S
 _NS_PER_S = 1_000_000_000
 
 _Row = TypeVar("_Row", bound=Row)
@@ -112,7 +112,7 @@ class Reader:
         `attempt_timeout_s` without a response.
         """
         self._pool = pool
-        self._ledger_id = ledger_id
+        self._tokens = ReadTokens(ledger_id)
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
         self._follower = FollowerChoice(pool, self._linearizable_status)
@@ -301,9 +301,7 @@ class Reader:
         if key is None:
             return None
         now_ns = self._environment.now_ns() if now_ns is None else now_ns
-        expires_at_ns = now_ns + limits.READ_TOKEN_LIFETIME_S * _NS_PER_S
-        token = read_token.sign(key, self._ledger_id, path, request, TimestampNs(expires_at_ns))
-        return token.encode()
+        return self._tokens.token(key, path, request, now_ns)
 
     async def _rows(
         self,
@@ -437,7 +435,7 @@ class Reader:
             except grpc.aio.AioRpcError as error:
                 failure = rpc_error(error, node.address)
                 took_s = (self._environment.now_ns() - started_ns) / _NS_PER_S
-                if isinstance(failure, AccessDenied) and took_s > limits.READ_TOKEN_LIFETIME_S:
+                if isinstance(failure, AccessDenied) and took_s > _LEAST_TOKEN_LIFE_S:
                     continue  # the clock stepped or the process was paused, so the token expired
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error

@@ -9,6 +9,7 @@ from tallystick_core._history import HistoryChunk as HistoryChunk
 from tallystick_core._history import HistoryGapError as HistoryGapError
 from tallystick_core._history import HistoryMerge as HistoryMerge
 from tallystick_core._history import HistoryPageError as HistoryPageError
+from tallystick_core._history import HistoryRows as HistoryRows
 from tallystick_core._history import HistorySearch as HistorySearch
 from tallystick_core._history import KernelHistory as KernelHistory
 from tallystick_core._history import WatchIndex as WatchIndex

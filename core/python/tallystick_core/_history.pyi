@@ -21,6 +21,7 @@ Errors:
       HistoryPageError   a page is corrupt
 """
 
+from collections.abc import Callable, Sequence
 from typing import final
 
 from tallystick_core._kernel import Kernel
@@ -214,6 +215,49 @@ class HistoryMerge:
 
     def finish(self) -> list[tuple[bytes, bytes, int]]:
         """Ends the merge and returns the remaining output pages."""
+
+@final
+class HistoryRows:
+    """Builds the rows of one page of history, in the layout of `ListRecordsResponse`."""
+
+    def __new__(
+        cls,
+        ledger_id: bytes,
+        accounts: bytes,
+        candidates: Sequence[tuple[int, int, int]],
+        query: object,
+        *,
+        max_rows: int,
+        max_bytes: int,
+        principal_of: Callable[[bytes, bytes, int], bytes],
+    ) -> HistoryRows:
+        """Starts an empty page.
+
+        Args:
+            ledger_id: The ledger's id, from which the ids of new objects are derived.
+            accounts: The accounts' ids, 16 bytes each.
+            candidates: Each posting's sequence number, index into `accounts`, and tag, in order.
+            query: The node's `HistoryQuery`, for its filters.
+            max_rows: The page ends with the record that reaches this many rows.
+            max_bytes: Likewise, for the size of rows, effects and CONT records.
+            principal_of: Gets an executed envelope's signer, id and first sequence number.
+        """
+
+    def add_block(
+        self, block: bytes, sparse_results: bytes, effects: bytes, effect_counts: Sequence[int]
+    ) -> int | None:
+        """Adds a block's rows, and returns the next record that the page needs, if any.
+
+        Raises:
+            ValueError: The block is malformed, or lacks the next candidate.
+        """
+
+    @property
+    def done_count(self) -> int:
+        """How many candidates have been handled."""
+
+    def fields(self) -> tuple[bytes, bytes, bytes, bytes]:
+        """Returns the rows, their effects, their CONT records and their accounts."""
 
 def cut_records(block: bytes, sequences: bytes) -> bytes:
     """Extracts the records with the given sequence numbers from a block.

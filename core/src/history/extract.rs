@@ -50,39 +50,44 @@ pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, ExtractErro
     let block = Block::parse(block)?;
     let mut out = Vec::new();
     for &sequence in sequences {
-        let (number, index) = block.place(sequence)?;
-        let view = block.envelopes[number].view;
-        let count = usize::from(view.record(index).cont_count());
-        let start = (index + 1) * RECORD_BYTES;
-        let conts = view
-            .records_bytes()
-            .get(start..start + count * RECORD_BYTES)
-            .ok_or(ExtractError::NoConts(sequence))?;
-        out.extend_from_slice(conts);
+        out.extend_from_slice(block.conts(sequence)?);
     }
     Ok(out)
 }
 
 /// A parsed block, indexed for lookup by sequence number.
-struct Block<'a> {
-    first: u64,
+pub(super) struct Block<'a> {
+    pub first: u64,
+    pub timestamp_ns: u64,
     record_count: u32,
-    envelopes: Vec<BlockEnvelope<'a>>,
+    pub envelopes: Vec<BlockEnvelope<'a>>,
 }
 
 impl<'a> Block<'a> {
-    fn parse(bytes: &'a [u8]) -> Result<Self, ExtractError> {
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, ExtractError> {
         let view = BlockView::parse(bytes)
             .map_err(|refusal| ExtractError::NoBlock(refusal.to_string()))?;
         Ok(Self {
             first: view.header().first_sequence(),
+            timestamp_ns: view.header().timestamp_ns(),
             record_count: view.header().record_count(),
             envelopes: view.envelopes().collect(),
         })
     }
 
+    /// Returns the CONT records that follow a record.
+    pub fn conts(&self, sequence: u64) -> Result<&'a [u8], ExtractError> {
+        let (number, index) = self.place(sequence)?;
+        let view = self.envelopes[number].view;
+        let count = usize::from(view.record(index).cont_count());
+        let start = (index + 1) * RECORD_BYTES;
+        view.records_bytes()
+            .get(start..start + count * RECORD_BYTES)
+            .ok_or(ExtractError::NoConts(sequence))
+    }
+
     /// Returns a record's envelope index and its index within that envelope.
-    fn place(&self, sequence: u64) -> Result<(usize, usize), ExtractError> {
+    pub fn place(&self, sequence: u64) -> Result<(usize, usize), ExtractError> {
         let place = sequence
             .checked_sub(self.first)
             .filter(|&place| place < u64::from(self.record_count))

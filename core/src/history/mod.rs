@@ -14,6 +14,7 @@
 //! | `merge` | merging runs |
 //! | `search` | filtered range search of one account's postings |
 //! | `extract` | extracting records and their CONTs from a block |
+//! | `rows` | the rows of a response, from blocks and their results |
 //! | `watchers` | the watchers of each watched account |
 
 mod chunk;
@@ -24,6 +25,8 @@ mod page;
 pub mod posting_tag;
 #[cfg(feature = "python")]
 mod python;
+#[cfg(feature = "python")]
+mod rows;
 mod search;
 #[cfg(test)]
 mod tests;

@@ -7,11 +7,12 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
+use super::rows::{Candidate, Outcomes, RowBuilder, RowFilter, Rows};
 use super::{
-    cut_conts, cut_records, Accept, Chunk, Merge, MergeStep, Page, PageError, Search, WatchIndex,
-    Watcher,
+    cut_conts, cut_records, Accept, Chunk, ExtractError, Merge, MergeStep, Page, PageError, Search,
+    WatchIndex, Watcher,
 };
-use crate::format::{u64_at, Id16};
+use crate::format::{u64_at, EnvelopeHeader, Hash32, Id16};
 
 create_exception!(tallystick_core, HistoryPageError, PyValueError);
 
@@ -21,6 +22,12 @@ const TAG_SET_BYTES: usize = 32;
 impl From<PageError> for PyErr {
     fn from(error: PageError) -> Self {
         HistoryPageError::new_err(error.to_string())
+    }
+}
+
+impl From<ExtractError> for PyErr {
+    fn from(error: ExtractError) -> Self {
+        PyValueError::new_err(error.to_string())
     }
 }
 
@@ -234,8 +241,7 @@ fn py_extract_records<'py>(
     sequences: PyBackedBytes,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let sequences = numbers(&sequences, "sequence numbers")?;
-    let cut = py.detach(|| cut_records(&block, &sequences));
-    let cut = cut.map_err(|error| PyValueError::new_err(error.to_string()))?;
+    let cut = py.detach(|| cut_records(&block, &sequences))?;
     Ok(PyBytes::new(py, &cut))
 }
 
@@ -247,9 +253,93 @@ fn py_extract_conts<'py>(
     sequences: PyBackedBytes,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let sequences = numbers(&sequences, "sequence numbers")?;
-    let cut = py.detach(|| cut_conts(&block, &sequences));
-    let cut = cut.map_err(|error| PyValueError::new_err(error.to_string()))?;
+    let cut = py.detach(|| cut_conts(&block, &sequences))?;
     Ok(PyBytes::new(py, &cut))
+}
+
+/// It keeps the GIL, because a block takes less time than handing the GIL to another thread.
+#[pyclass(name = "HistoryRows", module = "tallystick_core")]
+struct PyRows {
+    builder: RowBuilder,
+    principal_of: Py<PyAny>,
+}
+
+#[pymethods]
+impl PyRows {
+    #[new]
+    #[pyo3(signature = (
+        ledger_id, accounts, candidates, query, *, max_rows, max_bytes, principal_of
+    ))]
+    fn new(
+        ledger_id: Hash32,
+        accounts: &[u8],
+        candidates: Vec<Candidate>,
+        query: &Bound<'_, PyAny>,
+        max_rows: usize,
+        max_bytes: usize,
+        principal_of: Py<PyAny>,
+    ) -> PyResult<Self> {
+        let kinds = query.getattr("kinds")?.try_iter()?;
+        let counterparty: PyBackedBytes = query.getattr("counterparty")?.extract()?;
+        let filter = RowFilter {
+            kinds: kinds.map(|kind| kind?.extract()).collect::<PyResult<_>>()?,
+            refused: query.getattr("refused")?.extract()?,
+            code: query.getattr("code")?.extract()?,
+            counterparty: ids(&counterparty).next(),
+            with_conts: query.getattr("with_conts")?.extract()?,
+        };
+        let builder = RowBuilder {
+            ledger_id,
+            accounts: ids(accounts).collect(),
+            filter,
+            candidates,
+            max_rows,
+            max_bytes,
+            done_count: 0,
+            rows: Rows::default(),
+        };
+        Ok(Self {
+            builder,
+            principal_of,
+        })
+    }
+
+    fn add_block(
+        &mut self,
+        block: &[u8],
+        sparse_results: &[u8],
+        effects: &[u8],
+        effect_counts: &Bound<'_, PyAny>,
+    ) -> PyResult<Option<u64>> {
+        let mut effect_ends: Vec<usize> = match effects {
+            [] => Vec::new(),
+            _ => effect_counts.extract()?,
+        };
+        for at in 1..effect_ends.len() {
+            effect_ends[at] += effect_ends[at - 1];
+        }
+        let outcomes = Outcomes {
+            sparse_results,
+            effects,
+            effect_ends,
+        };
+        let find = self.principal_of.bind(effect_counts.py());
+        let principal_of = |header: EnvelopeHeader<'_>, first: u64| -> PyResult<Id16> {
+            let found = find.call1((&header.signer()[..], &header.envelope_id()[..], first))?;
+            found.extract()
+        };
+        self.builder.add_block(block, &outcomes, &principal_of)
+    }
+
+    #[getter]
+    fn done_count(&self) -> usize {
+        self.builder.done_count
+    }
+
+    fn fields(&self) -> (&[u8], &[u8], &[u8], &[u8]) {
+        let rows = &self.builder.rows;
+        (&rows.records, &rows.effects, &rows.conts, &rows.accounts)
+    }
 }
 
 #[pyfunction]
@@ -290,6 +380,7 @@ pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<PyChunk>()?;
     m.add_class::<PySearch>()?;
     m.add_class::<PyMerge>()?;
+    m.add_class::<PyRows>()?;
     m.add_class::<PyWatchIndex>()?;
     m.add_function(wrap_pyfunction!(py_extract_records, m)?)?;
     m.add_function(wrap_pyfunction!(py_extract_conts, m)?)?;

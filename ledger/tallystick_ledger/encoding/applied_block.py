@@ -49,13 +49,10 @@ class AppliedRows:
         at_effects = at_sparse + sparse_count * SPARSE.size
         if len(row) != at_effects + effect_count * EFFECT_BYTES:
             raise ValueError("the size of the stored block results does not match their header")
-        entries = list(ENVELOPE.iter_unpack(row[HEAD.size : at_sparse]))
-        return cls(
-            tuple(code for code, _, _ in entries),
-            tuple(count for _, _, count in entries),
-            row[at_sparse:at_effects],
-            row[at_effects:],
-        )
+        # The columns of the `ENVELOPE` rows, without a loop over them.
+        codes = struct.unpack_from(f"<{4 * envelope_count}H", row, HEAD.size)[::4]
+        effect_counts = struct.unpack_from(f"<{2 * envelope_count}I", row, HEAD.size)[1::2]
+        return cls(codes, effect_counts, row[at_sparse:at_effects], row[at_effects:])
 
     @cached_property
     def _effect_ends(self) -> list[int]:

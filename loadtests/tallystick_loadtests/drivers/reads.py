@@ -1,7 +1,6 @@
 """Load drivers that read: separate clients that ask for balances or history, and idle watchers.
 
-Each client has its own connection and key. It signs its read token only every few seconds, so that
-the load tool stays cheap. The node verifies the token of every call nevertheless.
+Each client has its own connection and key. It reuses a read token for as long as the SDK does.
 """
 
 import asyncio
@@ -12,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick import SigningKey
+from tallystick.limits import READ_TOKEN_REUSE_S
 from tallystick.transport.nodes import GET_ACCOUNTS, LIST_RECORDS, WATCH_CHANGES
 from tallystick_cluster.funded_principals import Party, Population
 from tallystick_ledger.ids import TimestampNs
@@ -27,7 +27,6 @@ from tallystick_loadtests.send_schedule import Pacer
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
 _TOKEN_LIFETIME_NS: Final = 50_000_000_000
-_TOKEN_USE_S: Final = 10.0
 _HISTORY_ROW_BYTES: Final = 240
 
 
@@ -83,7 +82,7 @@ class ReadsDriver:
         while (turn := await pacer.next()) is not None:
             if turn[1] >= renew_s:
                 token = _token(self.population, party, self._method, request)
-                renew_s = turn[1] + _TOKEN_USE_S
+                renew_s = turn[1] + READ_TOKEN_REUSE_S
             response = await connection.call(request, bytes, token)
             self.outcome.latencies_ms.append((time.perf_counter() - turn[1]) * 1000)
             if self._is_complete(response, account):

@@ -40,6 +40,7 @@ entry.
 
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import lru_cache
 from typing import Final
 
 from tallystick_core import Kernel
@@ -49,6 +50,7 @@ from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.errors import DeniedError, UnauthenticatedError
+from tallystick_node.limits import CACHED_READERS
 
 _LEDGER: Final = "/tallystick.v1.Ledger/"
 _IDEMPOTENCY: Final = "/tallystick.v1.Idempotency/"
@@ -153,6 +155,9 @@ RULES: Final[dict[str, AccessRule]] = {
 _OF_ACCOUNTS: Final = frozenset({Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ, Scope.AUDIT})
 _OF_ENVELOPES: Final = _OF_ACCOUNTS | {Scope.NODE, Scope.OPERATE}
 
+# Keyed by the row's bytes, so a revocation takes effect at once.
+_decode_key: Final = lru_cache(CACHED_READERS)(KeyRow.decode)
+
 _NOBODY: Final = PrincipalId(bytes(16))
 
 
@@ -243,7 +248,7 @@ def look_up_reader(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
         raise UnauthenticatedError(
             f"the key {key.hex()} is not registered in this node's applied state"
         )
-    found = KeyRow.decode(row)
+    found = _decode_key(row)
     if found.status is not KeyStatus.ACTIVE:
         raise UnauthenticatedError(f"the key {key.hex()} is revoked")
     if found.until_ns and found.until_ns <= now_ns:

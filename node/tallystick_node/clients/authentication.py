@@ -22,6 +22,7 @@ it. Any other error or panic raises an alarm and becomes UNAVAILABLE, so the SDK
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 import grpc
@@ -45,7 +46,7 @@ from tallystick_node.errors import (
     UnauthenticatedError,
 )
 from tallystick_node.fatal_errors import is_failure
-from tallystick_node.limits import MAX_READ_REQUEST_BYTES
+from tallystick_node.limits import CACHED_READERS, MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_is_valid
 
 _HINT: Final = (
@@ -64,6 +65,9 @@ _STATUS: Final[dict[type[BaseException], grpc.StatusCode]] = {
     DeniedError: grpc.StatusCode.PERMISSION_DENIED,
     AuditLogError: grpc.StatusCode.UNAVAILABLE,
 }
+
+# Clients reuse a token for a repeated read. Its expiry and its key are still checked each time.
+_is_signed: Final = lru_cache(CACHED_READERS)(signature_is_valid)
 
 RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
@@ -154,7 +158,7 @@ class Authenticator:
             # Released SDKs look for "token is not good" to tell this from a revoked key.
             raise UnauthenticatedError(f"the read token is not good: {error}") from error
         signed = signed_bytes(self.ledger_id, parsed.key, method, request, parsed.expires_at_ns)
-        if not signature_is_valid(parsed.key, signed, parsed.signature):
+        if not _is_signed(parsed.key, signed, parsed.signature):
             raise UnauthenticatedError(
                 "the read token is not good: the signature does not match its key, this method, "
                 "these request bytes and this ledger"

@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeAlias
 
 from tallystick_core import RaftRefused
 
@@ -25,6 +25,8 @@ from tallystick_node.errors import NoQuorumError
 from tallystick_node.limits import READ_INDEX_RETRY_S, READ_INDEX_TIMEOUT_S
 
 _CONTEXT_BYTES: Final = 8
+# A waiting read and its deadline. Each round checks the deadlines, which is cheaper than timers.
+_Read: TypeAlias = tuple[asyncio.Future[int], float]
 
 
 class ReadBatcher:
@@ -36,8 +38,8 @@ class ReadBatcher:
         """
         self._ask = ask
         self._contexts = itertools.count(1)
-        self._next: list[asyncio.Future[int]] = []
-        self._rounds: dict[int, list[asyncio.Future[int]]] = {}
+        self._next: list[_Read] = []
+        self._rounds: dict[int, list[_Read]] = {}
         self._context = b""
         self._retry: asyncio.TimerHandle | None = None
 
@@ -49,24 +51,19 @@ class ReadBatcher:
         Raises:
             NoQuorumError: No leader or quorum responded in time.
         """
-        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._next.append(future)
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[int] = loop.create_future()
+        self._next.append((future, loop.time() + READ_INDEX_TIMEOUT_S))
         if not self._context and len(self._next) == 1:
             # Deferred, so that other reads in this loop iteration join the round.
-            asyncio.get_running_loop().call_soon(self._start_round)
-        try:
-            async with asyncio.timeout(READ_INDEX_TIMEOUT_S):
-                return await future
-        except TimeoutError as error:
-            raise NoQuorumError(
-                "timed out waiting for a quorum to confirm the read index"
-            ) from error
+            loop.call_soon(self._start_round)
+        return await future
 
     def complete_round(self, context: bytes, index: int) -> None:
         """Completes the reads that began before the request with this context was sent."""
         answered = int.from_bytes(context, "little")
         for number in [each for each in self._rounds if each <= answered]:
-            for future in self._rounds.pop(number):
+            for future, _ in self._rounds.pop(number):
                 if not future.done():
                     future.set_result(index)
         if context == self._context or not self._rounds:
@@ -79,7 +76,7 @@ class ReadBatcher:
 
     def close(self) -> None:
         """Fails all waiting reads with NoQuorumError."""
-        for future in itertools.chain(self._next, *self._rounds.values()):
+        for future, _ in itertools.chain(self._next, *self._rounds.values()):
             if not future.done():
                 future.set_exception(NoQuorumError("the node is shutting down"))
         self._rounds.clear()
@@ -88,13 +85,14 @@ class ReadBatcher:
 
     def _start_round(self) -> None:
         self._end_round()
+        self._fail_overdue_reads()
         number = next(self._contexts)
         self._rounds[number] = self._next
         self._next = []
         self._rounds = {
             each: reads
             for each, reads in self._rounds.items()
-            if not all(read.done() for read in reads)
+            if not all(read.done() for read, _ in reads)
         }
         if not self._rounds:
             return
@@ -103,6 +101,13 @@ class ReadBatcher:
         # If there is no leader, or it is not ready, the timer retries.
         with contextlib.suppress(RaftRefused):
             self._ask(self._context)
+
+    def _fail_overdue_reads(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        for future, deadline_s in itertools.chain(*self._rounds.values()):
+            if deadline_s <= now_s and not future.done():
+                why = "timed out waiting for a quorum to confirm the read index"
+                future.set_exception(NoQuorumError(why))
 
     def _end_round(self) -> None:
         self._context = b""

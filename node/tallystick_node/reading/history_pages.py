@@ -5,9 +5,7 @@ candidates are read from the log's blocks and checked against the rest of the fi
 the first of five limits: records, response bytes, log bytes read, postings scanned or time. Its
 position tells the next page where to resume.
 
-A page reveals only what concerns the account. If another principal's record triggered the expiry of
-the account's hold or the automatic closing of its channel, only that effect is shown, not the
-record. Visible records include their CONT records on request.
+The core builds the rows, and hides what does not concern the account (`core/src/history/rows.rs`).
 """
 
 import hashlib
@@ -16,26 +14,26 @@ import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, NamedTuple, TypeAlias
 
 from tallystick_core import (
+    HistoryRows,
     HistorySearch,
     Kernel,
-    cut_conts,
     cut_records,
     history_tag_of_kind,
 )
 
-from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, object_id
-from tallystick_ledger.limits import EFFECT_BYTES, MAX_U64, RECORD_BYTES
+from tallystick_ledger.ids import LedgerId
+from tallystick_ledger.limits import MAX_U64, RECORD_BYTES
 from tallystick_ledger.records import Account, AccountOperation, Kind, decode
-from tallystick_node.applying.applied_rows import AppliedBlock
+from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
     ACCOUNT_STARTS_KEPT,
+    CACHED_READERS,
     HISTORY_READERS,
     MAX_MERGED_SEARCH,
     MAX_PAGE_BLOCK_BYTES,
@@ -51,16 +49,10 @@ from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 from tallystick_node.storage.old_log import SearchPausedError
 
-_SEQUENCE: Final = struct.Struct("<Q")
-_CUT: Final = struct.Struct("<IIQ16s32s128s")
+_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
-# Kinds that create an object between two accounts, whose id the other party needs too.
-_MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
-_EFFECT: Final = struct.Struct("<HHI16s16s")
-_CONT_COUNT: Final = slice(4, 6)  # in a record
 _TOKEN: Final = struct.Struct("<BQ16s")
 _TOKEN_VERSION: Final = 1
-_SWEEPS: Final = (3, 5, 10)  # EXPIRY, CHANNEL_CLOSE, GRANT_RETURN: the automatic effects
 _TAGS: Final = 256
 _ANY_TAG: Final = b"\xff" * (_TAGS // 8)
 _NO_TAG: Final = bytes(_TAGS // 8)
@@ -71,7 +63,6 @@ _SWEPT: Final = 0x80
 # A record that may match: its sequence number, the number of its query, and its tag.
 _Candidate: TypeAlias = tuple[int, int, int]
 
-HOLD_EXPIRED: Final = 1
 ONLY_EXPIRED: Final = 2
 
 
@@ -185,6 +176,7 @@ class HistoryReads:
         self._history = history
         self._blocks = blocks
         self._turns = FairThreadPool(HISTORY_READERS, "history-reads")
+        self._key_row = lru_cache(CACHED_READERS)(partial(kernel.row, Table.KEY))
         self._opened_at = lru_cache(ACCOUNT_STARTS_KEPT)(self._find_opening)
 
     def close(self) -> None:
@@ -289,24 +281,10 @@ class HistoryReads:
             wanted = [(sequence, 0, tag) for sequence, tag in found]
         else:
             wanted, end = self._merged_matches(listings, low, high, most, until_s)
-        until_s = self._monotonic_s() + MAX_PAGE_S  # or a slow search would yield one record
-        rows: list[tuple[bytes, bytes, bytes, bytes]] = []
-        looked_at = size = 0
-        for row, own_effects, own_conts in self._read_rows(listings, wanted):
-            sequence, number, _ = wanted[looked_at]
-            looked_at += 1
-            if row:
-                rows.append((row, b"".join(own_effects), own_conts, listings[number].account))
-                size += len(row) + EFFECT_BYTES * len(own_effects) + len(own_conts)
-            if looked_at < len(wanted) and wanted[looked_at][0] == sequence:
-                continue  # a position cannot point between the rows of one record
-            if len(rows) >= limit or size >= MAX_PAGE_BYTES or self._monotonic_s() >= until_s:
-                break
-        last = wanted[looked_at - 1][0] if looked_at < len(wanted) else end
+        rows = self._read_rows(listings, wanted, limit)
+        last = wanted[rows.done_count - 1][0] if rows.done_count < len(wanted) else end
         position = None if last is None else last + (not listings[0].newest_first)
-        if not rows:
-            return Page(position=position)
-        records, effects, conts, accounts = map(b"".join, zip(*rows, strict=True))
+        records, effects, conts, accounts = rows.fields()
         return Page(records, effects, conts, position, accounts)
 
     def _merged_matches(
@@ -441,81 +419,42 @@ class HistoryReads:
         return search, None
 
     def _read_rows(
-        self, listings: Sequence[HistoryQuery], wanted: Sequence[_Candidate]
-    ) -> Iterator[tuple[bytes, list[bytes], bytes]]:
-        """Yields the row, effects and CONT records of each record that may match, up to the limit
-        on reads.
-
-        The row is empty for a candidate that does not match the filter.
-        """
-        size = start = 0
-        while start < len(wanted) and size < MAX_PAGE_BLOCK_BYTES:
-            block, stop = self._blocks.block_of(wanted[start][0]), start + 1
-            while (
-                stop < len(wanted) and block.first_sequence <= wanted[stop][0] < block.next_sequence
-            ):
-                stop += 1
-            postings, start = wanted[start:stop], stop
-            size += len(block.content)
-            sequences = b"".join([_SEQUENCE.pack(each[0]) for each in postings])
-            cuts = _CUT.iter_unpack(cut_records(block.content, sequences))
-            conts, at = cut_conts(block.content, sequences) if listings[0].with_conts else b"", 0
-            by_account: dict[bytes, list[bytes]] = {}
-            grouped_sequence = 0
-            for (sequence, number, tag), cut in zip(postings, cuts, strict=True):
-                if block.applied.effects and sequence != grouped_sequence:
-                    by_account, grouped_sequence = _effects_by_account(block, *cut[:2]), sequence
-                own = by_account.get(listings[number].account, [])
-                row, effects = self._build_row(listings[number], block, sequence, tag, cut, own)
-                end = at + RECORD_BYTES * int.from_bytes(cut[-1][_CONT_COUNT], "little")
-                yield row, effects, conts[at:end] if conts and not _is_hidden(row) else b""
-                at = end
-
-    def _build_row(
-        self,
-        listing: HistoryQuery,
-        block: AppliedBlock,
-        sequence: int,
-        tag: int,
-        cut: tuple[int, int, int, bytes, bytes, bytes],
-        effects: list[bytes],
-    ) -> tuple[bytes, list[bytes]]:
-        _, index, first, envelope_id, signer, record = cut
-        if tag & _REFUSED and not listing.refused:
-            tag &= ~_KIND_MASK  # show a preceding expiry, but not the record itself
-        if not tag & _KIND_MASK:
-            effects = [effect for effect in effects if effect[0] in _SWEEPS]
-            if listing.counterparty:
-                effects = [
-                    effect for effect in effects if listing.counterparty in _effect_accounts(effect)
-                ]
-            if listing.kinds or not effects:
-                return b"", []
-        result = block.record_results(sequence)
-        kind, code = int.from_bytes(record[:2], "little"), int.from_bytes(result[:2], "little")
-        if (listing.kinds and kind not in listing.kinds) or (listing.code and code != listing.code):
-            return b"", []
-        flags, made = HOLD_EXPIRED if tag & _SWEPT else 0, NO_ID
-        if not tag & _KIND_MASK:
-            flags |= ONLY_EXPIRED
-            first, envelope_id, signer, result, record = (
-                0,
-                bytes(16),
-                bytes(32),
-                bytes(16),
-                bytes(128),
+        self, listings: Sequence[HistoryQuery], wanted: Sequence[_Candidate], limit: int
+    ) -> HistoryRows:
+        """Reads the candidates' blocks until the page is full, or has used up its reads or time."""
+        until_s = self._monotonic_s() + MAX_PAGE_S  # or a slow search would yield one block
+        rows = HistoryRows(
+            self._ledger_id,
+            b"".join(each.account for each in listings),
+            wanted,
+            listings[0],
+            max_rows=limit,
+            max_bytes=MAX_PAGE_BYTES,
+            principal_of=self._principal_of,
+        )
+        sequence, read_bytes = wanted[0][0] if wanted else None, 0
+        while sequence is not None:
+            block = self._blocks.block_of(sequence)
+            applied = block.applied
+            sequence = rows.add_block(
+                block.content, applied.sparse_results, applied.effects, applied.effect_counts
             )
-        elif kind in _MAKING and code == Code.OK:
-            made = self._created_id(envelope_id, first, index)
-        head = (sequence, block.timestamp_ns(sequence), first, flags, 0, len(effects))
-        return _ROW.pack(*head, envelope_id, signer, result, record, made), effects
+            read_bytes += len(block.content)
+            if read_bytes >= MAX_PAGE_BLOCK_BYTES or self._monotonic_s() >= until_s:
+                break
+        return rows
 
-    def _created_id(self, envelope_id: bytes, first_sequence: int, index: int) -> bytes:
-        """Returns the id of the object that a record created (format.md section 4)."""
+    def _principal_of(self, signer: bytes, envelope_id: bytes, first_sequence: int) -> bytes:
+        """Returns the principal of an executed envelope.
+
+        A key never changes its principal, so the slower id index is needed only for evicted keys.
+        """
+        if key := self._key_row(signer):
+            return key[_PRINCIPAL]
         principal = self._store.find_principal(envelope_id, first_sequence)
         if principal is None:
             raise DamagedLogError(f"the envelope at record {first_sequence} is not in the id index")
-        return object_id(self._ledger_id, PrincipalId(principal), EnvelopeId(envelope_id), index)
+        return principal
 
 
 @lru_cache(_TAGS)
@@ -536,7 +475,7 @@ def shows_record(page: Page) -> bool:
     """Returns whether the page has a first row, and that row's record is not hidden from the
     reader.
     """
-    return not _is_hidden(page.records[: _ROW.size])
+    return bool(page.records) and not _ROW.unpack_from(page.records)[3] & ONLY_EXPIRED
 
 
 class BareRow(NamedTuple):
@@ -552,24 +491,6 @@ def bare_rows(page: Page) -> Iterator[BareRow]:
     for sequence, time_ns, *_, result, record, made in _ROW.iter_unpack(page.records):
         encoded = _ROW.pack(sequence, time_ns, 0, 0, 0, 0, b"", b"", result, record, made)
         yield BareRow(sequence, record, made, encoded)
-
-
-def _is_hidden(row: bytes) -> bool:
-    return not row or bool(_ROW.unpack(row)[3] & ONLY_EXPIRED)
-
-
-def _effects_by_account(block: AppliedBlock, envelope: int, index: int) -> dict[bytes, list[bytes]]:
-    """Groups one record's effects, of which a sweep can have thousands."""
-    grouped: dict[bytes, list[bytes]] = {}
-    for effect in block.applied.effects_of_record(envelope, index):
-        for account in set(_effect_accounts(effect)):
-            grouped.setdefault(account, []).append(effect)
-    return grouped
-
-
-def _effect_accounts(effect: bytes) -> tuple[bytes, bytes]:
-    _, _, _, debit, credit = _EFFECT.unpack_from(effect)
-    return debit, credit
 
 
 def _unpack_integers(packed: bytes) -> "memoryview[int]":

@@ -18,6 +18,10 @@ name, so one name authenticates the whole log up to that point.
 The name does not cover the compressed bytes, so different compression libraries produce the same
 segment.
 
+A page of history needs one block from each of many chunks. Once a chunk has matched its SHA-256,
+the process remembers a *fingerprint* of its compressed bytes. If a later read finds the same
+bytes, it decompresses only up to its block. Scrubbing always checks the SHA-256.
+
 A file is written as `unfinished`, synced and then renamed, so a file with its final name is
 complete. This module is independent of RocksDB; segment_chain.py tracks which segments a store
 uses.
@@ -26,9 +30,11 @@ uses.
 import hashlib
 import os
 import struct
+import threading
+from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate, pairwise
@@ -41,6 +47,7 @@ from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     CACHED_CHUNKS,
     CHECKPOINT_SYNC_BYTES,
+    FINGERPRINTED_SEGMENTS,
     READ_CHUNK_BYTES,
     SEGMENT_CHUNK_BYTES,
 )
@@ -66,11 +73,10 @@ _REPAIRING: Final = "repairing"
 # Higher levels take several times as long and save only a few percent.
 _ZLIB_LEVEL: Final = 1
 _MAX_CHUNK_BYTES: Final = SEGMENT_CHUNK_BYTES + BLOCK_HEADER_BYTES + MAX_BLOCK_BODY_BYTES
+_MIN_INFLATED_BYTES: Final = 16 * 1024
 
 Runs = tuple[tuple[int, int], ...]
 """The (first index, term) of each run of entries with the same term."""
-Chunk = tuple[bytes, list[int]]
-"""A verified, decompressed chunk, and the offsets between which its payloads lie."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +137,39 @@ class SegmentTable:
         return table
 
 
+class Chunk:
+    """A verified chunk, which is decompressed only as far as it is read. Thread-safe."""
+
+    def __init__(self, entry_count: int, *, content: bytes = b"", packed: bytes = b"") -> None:
+        """Takes either the chunk's content or its compressed bytes."""
+        self._content, self._packed = content, packed
+        self._inflater = zlib.decompressobj()
+        self._lock = threading.Lock()
+        head_bytes = entry_count * _SIZE.size
+        lengths = struct.unpack(f"<{entry_count}I", self._slice(0, head_bytes))
+        self._offsets = list(accumulate(lengths, initial=head_bytes))
+
+    def payload(self, place: int) -> bytes:
+        return self._slice(self._offsets[place], self._offsets[place + 1])
+
+    def _slice(self, start: int, end: int) -> bytes:
+        with self._lock:
+            if end > len(self._content):
+                size_bytes = max(end - len(self._content), _MIN_INFLATED_BYTES)
+                self._content += self._inflater.decompress(self._packed, size_bytes)
+                self._packed = self._inflater.unconsumed_tail
+            return self._content[start:end]
+
+
+@lru_cache(FINGERPRINTED_SEGMENTS)
+def _fingerprints(_name: bytes, chunk_count: int) -> "array[int]":
+    """Returns the fingerprints of a segment's chunks, which outlive its cached table.
+
+    A fingerprint is Python's keyed 64-bit `hash`, which is never -1.
+    """
+    return array("q", [-1]) * chunk_count
+
+
 class Segment:
     """A thread-safe reader for one segment file. It does not keep the file open.
 
@@ -143,6 +182,7 @@ class Segment:
         self.table = table
         self._starts = [start for start, _ in table.chunks]
         self._offsets = [0, *accumulate(sizes)]
+        self._fingerprints = _fingerprints(table.name, len(table.chunks))
 
     @classmethod
     def open(cls, path: Path) -> Self:
@@ -223,7 +263,7 @@ class Segment:
 
     def scrub(self) -> Iterator[int]:
         """Verifies one chunk at a time and yields its size. Raises like `verify`."""
-        return (len(self._read(at)) for at in range(len(self._starts)))
+        return (len(self._verified_content(at, self._read(at))) for at in range(len(self._starts)))
 
     def _chunk_indexes(self, at: int) -> range:
         end = self._starts[at + 1] if at + 1 < len(self._starts) else self.last + 1
@@ -231,35 +271,43 @@ class Segment:
 
     def _chunk_entries(self, at: int, chunk: Chunk, low: int, high: int) -> Iterator[LogEntry]:
         """Yields the entries in [low, high) of the chunk numbered `at`."""
-        (content, offsets), indexes, runs = chunk, self._chunk_indexes(at), self.table.runs
+        indexes, runs = self._chunk_indexes(at), self.table.runs
         for index in range(max(low, indexes.start), min(high, indexes.stop)):
             _, term = runs[bisect_right(runs, index, key=lambda run: run[0]) - 1]
-            place = index - indexes.start
-            yield LogEntry(index, term, content[offsets[place] : offsets[place + 1]])
+            yield LogEntry(index, term, chunk.payload(index - indexes.start))
 
     def chunk(self, at: int) -> Chunk:
         """Reads the chunk numbered `at` from the file. Raises like `verify`."""
-        content, count = self._read(at), len(self._chunk_indexes(at))
-        lengths = struct.unpack_from(f"<{count}I", content)
-        return content, list(accumulate(lengths, initial=count * _SIZE.size))
+        packed, count = self._read(at), len(self._chunk_indexes(at))
+        if hash(packed) == self._fingerprints[at]:
+            return Chunk(count, packed=packed)
+        return Chunk(count, content=self._verified_content(at, packed))
 
     def _read(self, at: int) -> bytes:
-        """Reads, decompresses and verifies the chunk numbered `at`."""
-        first, digest = self.table.chunks[at]
-        try:
-            with self.path.open("rb") as file:
-                file.seek(self._offsets[at])
-                packed = file.read(self._offsets[at + 1] - self._offsets[at])
-            chunk = zlib.decompressobj().decompress(packed, _MAX_CHUNK_BYTES)
-            if hashlib.sha256(chunk).digest() != digest:
+        """Returns the compressed bytes of the chunk numbered `at`."""
+        with self._reporting_damage(at), self.path.open("rb") as file:
+            file.seek(self._offsets[at])
+            return file.read(self._offsets[at + 1] - self._offsets[at])
+
+    def _verified_content(self, at: int, packed: bytes) -> bytes:
+        with self._reporting_damage(at):
+            content = zlib.decompressobj().decompress(packed, _MAX_CHUNK_BYTES)
+            if hashlib.sha256(content).digest() != self.table.chunks[at][1]:
                 raise ValueError("a compressed chunk of the log segment does not match its digest")
+        self._fingerprints[at] = hash(packed)
+        return content
+
+    @contextmanager
+    def _reporting_damage(self, at: int) -> Iterator[None]:
+        first = self._starts[at]
+        try:
+            yield
         except (OSError, ValueError, zlib.error) as error:  # type: ignore[misc]  # isal's stub
             raise DamagedLogError(
                 f"{self.path} is corrupt from entry {first} on: {error}; run `tallystick node "
                 "repair` to restore it",
                 first,
             ) from error
-        return chunk
 
 
 # A chunk holds hundreds of small blocks, and a history page reads them one at a time.

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from contextlib import aclosing
+from types import SimpleNamespace
 
 import pytest
 import pytest_asyncio
@@ -15,9 +16,13 @@ from tests.node.history_tools import (
     pay_oneself,
 )
 
+from tallystick import Scope, Signer, SigningKey, errors
+from tallystick.limits import READ_TOKEN_REUSE_S
+from tallystick.reading.read_tokens import ReadTokens
 from tallystick.transport.nodes import WATCH_CHANGES
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.applying.history_index import HistoryIndex
+from tallystick_node.clients.authentication import _is_signed
 from tallystick_node.limits import CACHED_BLOCK_OVERHEAD_BYTES
 from tallystick_node.reading import watch_dispatcher
 from tallystick_node.reading.block_cache import BlockCache
@@ -151,3 +156,44 @@ async def test_the_block_cache_evicts_the_least_recently_used(ledger):
     assert [each.first_sequence for each in blocks] == [first, second, first, third]
     assert cache.block_of(first) is blocks[0]
     assert cache.block_of(second) is not blocks[1]
+
+
+async def test_a_reused_token_is_verified_once_but_still_expires_and_is_revoked(
+    ledger, monkeypatch
+):
+    node, client, market = ledger
+    key, now_ns = SigningKey(b"\x77" * 32), time.time_ns()
+    await client.keys.add(key, Scope.READ, signer=market.alice)
+    stopped = SimpleNamespace(now_ns=lambda: now_ns, jitter=lambda: 0)
+    monkeypatch.setattr(client._connection.reader, "_environment", stopped)
+    monkeypatch.setattr(node.authenticator, "clock_ns", stopped.now_ns)
+
+    def read():
+        signer = Signer(key, market.alice.principal)
+        return client.accounts.get(market.accounts["alice"], signer=signer)
+
+    before = await read()
+    await pay(client, market, 1)
+    verified_count = _is_signed.cache_info().misses
+    assert (await read()).balance == before.balance - 1
+    assert _is_signed.cache_info().misses == verified_count
+    await client.keys.revoke(key.public_key, signer=market.alice)
+    with pytest.raises(errors.AccessDenied, match="is revoked"):
+        await read()
+    monkeypatch.setattr(node.authenticator, "clock_ns", lambda: now_ns + 40 * 10**9)
+    with pytest.raises(errors.AccessDenied, match="the token expired"):
+        await read()
+
+
+async def test_a_token_is_reused_only_briefly_and_for_the_same_call():
+    key, other, reuse_ns = SigningKey(bytes(32)), SigningKey(b"\1" * 32), READ_TOKEN_REUSE_S * 10**9
+    for call, is_reused in (
+        ((key, "/a", b"x", 2 * reuse_ns - 1), True),
+        ((key, "/a", b"x", 2 * reuse_ns), False),
+        ((key, "/a", b"x", reuse_ns - 1), False),
+        ((key, "/a", b"y", reuse_ns), False),
+        ((key, "/b", b"x", reuse_ns), False),
+        ((other, "/a", b"x", reuse_ns), False),
+    ):
+        tokens = ReadTokens(bytes(32))
+        assert (tokens.token(key, "/a", b"x", reuse_ns) == tokens.token(*call)) is is_reused

@@ -1,5 +1,6 @@
 """Segment files round-trip, are identical on all nodes, and detect any damaged byte."""
 
+import random
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -107,3 +108,27 @@ def test_scrub_finds_damage_in_a_cached_chunk(segment: Segment) -> None:
     with pytest.raises(DamagedLogError):
         segment.verify()
     assert segment.salvage() == {}
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_verified_chunk_is_read_in_any_order_without_hashing(tmp_path, monkeypatch, seed) -> None:
+    rng = random.Random(seed)
+    sizes = [rng.choice((0, 1, 300, 20_000, 70_000)) for _ in range(60)]
+    entries = [
+        LogEntry(n, 1, rng.choice((bytes, rng.randbytes))(x)) for n, x in enumerate(sizes, 1)
+    ]
+    written = write_segment(tmp_path / "segments", LEDGER, NO_SEGMENT, entries)
+    written.verify()
+    monkeypatch.delattr(Segment, "_verified_content")
+    for order in (entries, rng.sample(entries, len(entries))):
+        found = Segment.open(written.path)
+        assert [found.entries(each.index, each.index + 1)[0] for each in order] == order
+
+
+def test_a_chunk_that_changes_after_its_verification_is_not_read(segment: Segment) -> None:
+    segment.verify()
+    content = bytearray(segment.path.read_bytes())
+    content[segment._offsets[1] - 10] ^= 1  # far behind the entry that is read
+    segment.path.write_bytes(content)
+    with pytest.raises(DamagedLogError):
+        Segment.open(segment.path).entries(9, 10)
