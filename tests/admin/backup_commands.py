@@ -45,7 +45,7 @@ def run(nodes: Nodes, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFix
     )
     write_key_file(home / KEYS_DIRECTORY / "auditor.key", new_key_file(auditor, "", operator))
     with client_of(nodes) as client:
-        client.add_key(SigningKey(auditor), Scope.AUDIT)
+        client.keys.add(SigningKey(auditor), Scope.AUDIT)
 
     def command(*arguments: object) -> Ran:
         monkeypatch.setattr(sys, "argv", ["tallystick", *map(str, arguments)])
@@ -74,17 +74,17 @@ class Shop:
         self._nodes = nodes
         key = SigningKey(b"\x62" * 32)
         with client_of(nodes) as client:
-            self.signer = Signer(key, client.register_principal(key).id)
-            unit = client.create_unit("USD", 0, self.signer.principal).id
+            self.signer = Signer(key, client.principals.register(key).id)
+            unit = client.units.create("USD", 0, self.signer.principal).id
             self.till, self.shop = (
-                client.open_account(unit, signer=self.signer).id for _ in range(2)
+                client.accounts.open(unit, signer=self.signer).id for _ in range(2)
             )
-            client.issue(unit, self.till, 1_000, signer=self.signer)
+            client.units.issue(unit, self.till, 1_000, signer=self.signer)
 
     def pay(self, *raft_ids: int) -> int:
         """Pays 1 through the given nodes, and returns the sequence number."""
         with client_of(self._nodes, *raft_ids) as client:
-            return client.transfer(self.till, self.shop, 1, signer=self.signer).sequence
+            return client.payments.transfer(self.till, self.shop, 1, signer=self.signer).sequence
 
     def receipt(self, sequence: int, path: Path, *raft_ids: int) -> Path:
         with client_of(self._nodes, *raft_ids) as client:
@@ -97,7 +97,7 @@ class Shop:
 
     def balance(self, account: AccountId) -> int:
         with client_of(self._nodes) as client:
-            (row,) = client.get_accounts([account], signer=self.signer)
+            (row,) = client.accounts.get_many([account], signer=self.signer)
         assert row is not None
         return row.credits_posted - row.debits_posted
 

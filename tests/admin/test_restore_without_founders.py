@@ -60,7 +60,7 @@ def create_node(raft_id):
 
 
 def pay(client):
-    return client.transfer("alice.usd", "bob.usd", 1).sequence
+    return client.payments.transfer("alice.usd", "bob.usd", 1).sequence
 
 
 def payer():

@@ -60,15 +60,15 @@ async def populate(cluster: FakeCluster) -> Market:
     )
     async with operator:
         payer_key, payee_key = SigningKey(b"\x31" * 32), SigningKey(b"\x32" * 32)
-        payer = Signer(payer_key, (await operator.register_principal(payer_key)).id, "payer")
-        payee = Signer(payee_key, (await operator.register_principal(payee_key)).id, "payee")
-        unit = (await operator.create_unit("TOKEN", 3, payer.principal)).id
+        payer = Signer(payer_key, (await operator.principals.register(payer_key)).id, "payer")
+        payee = Signer(payee_key, (await operator.principals.register(payee_key)).id, "payee")
+        unit = (await operator.units.create("TOKEN", 3, payer.principal)).id
     client = AsyncClient(
         cluster.endpoints, cluster.genesis, tls=None, signer=payer, surroundings=around
     )
-    payer_account = (await client.open_account(unit)).id
-    payee_account = (await client.open_account(unit, signer=payee)).id
-    await client.issue(unit, payer_account, 1_000_000)
+    payer_account = (await client.accounts.open(unit)).id
+    payee_account = (await client.accounts.open(unit, signer=payee)).id
+    await client.units.issue(unit, payer_account, 1_000_000)
     for node in cluster.nodes:
         node.messages.clear()
     return Market(cluster, client, unit, payer, payee, payer_account, payee_account, around)

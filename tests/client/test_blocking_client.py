@@ -110,20 +110,22 @@ def test_blocking_and_async_methods_have_the_same_parameters(
 
 def test_blocking_client_supports_core_payment_operations(shop: tuple[Market, Client]) -> None:
     market, client = shop
-    receipt = client.transfer(market.payer_account, market.payee_account, 40)
-    assert client.balance(market.payee_account, signer=market.payee) == 40
+    receipt = client.payments.transfer(market.payer_account, market.payee_account, 40)
+    assert client.accounts.balance(market.payee_account, signer=market.payee) == 40
     assert client.get_envelope(receipt.sequence).receipt == receipt
-    with client.reserve(
+    with client.holds.reserve(
         market.payer_account, market.payee_account, 100, payee=market.payee
     ) as hold:
         hold.capture(30)
-    (row,) = client.get_holds([hold.id])
+    (row,) = client.holds.get([hold.id])
     assert row is not None
     assert (row.status, row.captured) == (HoldStatus.RELEASED, 30)
     with pytest.raises(errors.InsufficientFunds):
-        client.transfer(market.payer_account, market.payee_account, 10**9)
+        client.payments.transfer(market.payer_account, market.payee_account, 10**9)
     assert client.send(_transfer(market)).ok
-    assert client.accounts.balance(market.payer_account) == client.balance(market.payer_account)
+    assert client.accounts.balance(market.payer_account) == client.accounts.balance(
+        market.payer_account
+    )
     newest = next(client.history(market.payer_account))
     assert client.history.page(market.payer_account).records[0] == newest
     with client.stream() as stream:
@@ -142,7 +144,7 @@ def test_concurrent_threads_can_pay_through_one_client(shop: tuple[Market, Clien
         ]
         for call in calls:
             call.result()
-    assert client.balance(market.payee_account, signer=market.payee) == 200
+    assert client.accounts.balance(market.payee_account, signer=market.payee) == 200
 
 
 def test_blocking_call_in_an_event_loop_recommends_async_client(
@@ -152,11 +154,15 @@ def test_blocking_call_in_an_event_loop_recommends_async_client(
 
     async def wrong() -> None:
         with pytest.raises(RuntimeError, match="AsyncClient"):
-            client.balance(market.payee_account, signer=market.payee)
+            client.accounts.balance(market.payee_account, signer=market.payee)
 
     async def blocking() -> None:
         with pytest.warns(RuntimeWarning, match="AsyncClient") as warned:
-            assert client.balance(market.payer_account) == client.balance(market.payer_account) > 0
+            assert (
+                client.accounts.balance(market.payer_account)
+                == client.accounts.balance(market.payer_account)
+                > 0
+            )
         assert len(warned) == 1
 
     blocking_calls.run(wrong())
@@ -194,11 +200,13 @@ async def test_subclass_can_override_a_callable_method_group(
 async def test_mocks_enforce_client_method_signatures() -> None:
     client = create_autospec(AsyncClient, instance=True)
     client.transfer.return_value = client.cards.return_value = 1
-    assert await client.transfer("mine", "theirs", 5) == await client.cards(owner="shop") == 1
+    assert (
+        await client.payments.transfer("mine", "theirs", 5) == await client.cards(owner="shop") == 1
+    )
     await client.accounts.open("usd")
     await client.cards.end("card")
     with pytest.raises(TypeError):
-        client.transfer("mine", "theirs")
+        client.payments.transfer("mine", "theirs")
 
 
 def _transfer(market: Market) -> Transfer:

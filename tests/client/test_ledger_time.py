@@ -32,7 +32,7 @@ async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> Non
     """The SDK rebuilds the envelope, whichever call comes first."""
     run_ahead(market)
     ahead_ns = market.cluster.clock() + HOUR_NS
-    receipt = await market.client.transfer(
+    receipt = await market.client.payments.transfer(
         market.payer_account, market.payee_account, 1, reference=7, unique=True
     )
     assert receipt.timestamp_ns >= ahead_ns
@@ -40,14 +40,14 @@ async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> Non
         await client.accounts.open_many(market.unit, 3)
     async with market.new_client() as client:
         payers, payees = market.payer_account * 9_000, market.payee_account * 9_000
-        receipts = await client.transfers(payers, payees, [1] * 9_000)
+        receipts = await client.payments.transfer_many(payers, payees, [1] * 9_000)
         assert [each.ok_count for each in receipts] == [8_190, 810]
     row = market.cluster.ledger.state.accounts[market.payee_account]
     assert row.credits_posted == 9_001
     async with market.new_client() as client:
-        hold = await client.reserve(market.payer_account, market.payee_account, 5)
+        hold = await client.holds.reserve(market.payer_account, market.payee_account, 5)
         assert hold.expires_at_ns > ahead_ns
-        (row,) = await client.get_holds([hold.id])
+        (row,) = await client.holds.get([hold.id])
         assert row.expires_at_ns == hold.expires_at_ns
 
 

@@ -32,9 +32,11 @@ async def operator(market: Market) -> AsyncIterator[AsyncClient]:
 
 async def charge(market: Market, customer: Customer, amount: int) -> None:
     """Has the service spend the customer's money."""
-    await market.client.transfer(market.payer_account, customer.account, amount)
+    await market.client.payments.transfer(market.payer_account, customer.account, amount)
     spender = customer.spender
-    await market.client.transfer(customer.account, market.payee_account, amount, signer=spender)
+    await market.client.payments.transfer(
+        customer.account, market.payee_account, amount, signer=spender
+    )
 
 
 def said(customer: Customer) -> tuple[bytes, bytes, bytes]:
@@ -56,14 +58,14 @@ async def test_onboarding_adds_the_customer_to_the_address_book(
     write_profile(tmp_path / "tallystick.toml", endpoints=endpoints, ca=None, key="operator.key")
     async with AsyncClient.from_profile(tmp_path) as operator:
         for _ in range(2):
-            customer = await operator.onboard(tmp_path / "one", "TOKEN", name="ann")
+            customer = await operator.principals.onboard(tmp_path / "one", "TOKEN", name="ann")
         noted = load_book(tmp_path)
         assert noted.principals["ann"] == customer.spender.principal
         assert noted.accounts["ann.token"] == AccountEntry(customer.account, "TOKEN")
         with pytest.raises(errors.InvalidArgument, match="ann"):
-            await operator.onboard(tmp_path / "two", "TOKEN", name="ann")
+            await operator.principals.onboard(tmp_path / "two", "TOKEN", name="ann")
         with pytest.raises(errors.InvalidArgument, match="Invalid address book name"):
-            await operator.onboard(tmp_path / "three", "TOKEN", name="Ann Smith")
+            await operator.principals.onboard(tmp_path / "three", "TOKEN", name="Ann Smith")
         assert not (tmp_path / "three").exists()
 
 
@@ -71,20 +73,20 @@ async def test_a_customer_can_pay_within_its_limit(
     market: Market, operator: AsyncClient, tmp_path: Path
 ) -> None:
     directory = tmp_path / "customers" / "alice"
-    customer = await operator.onboard(directory, market.unit, daily_limit=50)
+    customer = await operator.principals.onboard(directory, market.unit, daily_limit=50)
     await charge(market, customer, 50)
     with pytest.raises(errors.LimitExceeded) as caught:
         await charge(market, customer, 1)
     assert caught.value.window is LimitWindow.DAY
     messages = sum(len(node.messages) for node in market.cluster.nodes)
-    assert said(await operator.onboard(str(directory), market.unit)) == said(customer)
+    assert said(await operator.principals.onboard(str(directory), market.unit)) == said(customer)
     assert sum(len(node.messages) for node in market.cluster.nodes) == messages
     assert {path.name for path in directory.glob("[!.]*")} == {
         *("owner.key", "spend.key", "customer.json")
     }
     assert all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in directory.iterdir())
     (directory / "owner.key").unlink()  # stored elsewhere
-    assert said(await operator.onboard(directory, market.unit)) == said(customer)
+    assert said(await operator.principals.onboard(directory, market.unit)) == said(customer)
     assert said(Customer.load(str(directory))) == said(customer)
 
 
@@ -125,14 +127,14 @@ async def test_onboarding_resumes_after_a_crash_at_any_point(
 
         market.cluster.ledger.submit = submit  # type: ignore[method-assign,assignment]
     with pytest.raises(errors.OutcomeUnknown):
-        await operator.onboard(directory, market.unit, deadline_s=0.5)
+        await operator.principals.onboard(directory, market.unit, deadline_s=0.5)
     assert (directory / "owner.key").exists()
     with pytest.raises(errors.ConfigurationError, match="No onboarded customer"):
         Customer.load(directory)
     node.manners.clear()
     market.cluster.clock.advance_s(3600 * hours_later)
     market.cluster.ledger.tick()
-    customer = await operator.onboard(directory, market.unit)
+    customer = await operator.principals.onboard(directory, market.unit)
     await charge(market, customer, 5)
     assert len(market.cluster.ledger.state.accounts) == accounts + 1
     assert set(json.loads((directory / "customer.json").read_text())) == {"principal", "account"}

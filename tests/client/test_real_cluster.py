@@ -43,12 +43,12 @@ ALICE, BOB = SigningKey(b"\x51" * 32), SigningKey(b"\x52" * 32)
 @pytest.fixture(scope="module")
 def accounts(layout: ClusterLayout) -> tuple[Signer, Signer, AccountId, AccountId]:
     with Client.from_profile(layout.directory) as operator:
-        alice = Signer(ALICE, operator.register_principal(ALICE).id)
-        bob = Signer(BOB, operator.register_principal(BOB).id)
-        unit = operator.create_unit("CREDIT", 0, alice.principal).id
-        till = operator.open_account(unit, signer=alice).id
-        shop = operator.open_account(unit, signer=bob).id
-        operator.issue(unit, till, 1_000_000, signer=alice)
+        alice = Signer(ALICE, operator.principals.register(ALICE).id)
+        bob = Signer(BOB, operator.principals.register(BOB).id)
+        unit = operator.units.create("CREDIT", 0, alice.principal).id
+        till = operator.accounts.open(unit, signer=alice).id
+        shop = operator.accounts.open(unit, signer=bob).id
+        operator.units.issue(unit, till, 1_000_000, signer=alice)
     return alice, bob, till, shop
 
 
@@ -58,54 +58,54 @@ Accounts = tuple[Signer, Signer, AccountId, AccountId]
 def test_issuer_can_issue_lend_and_burn(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
-        row = client.get_account(till)
+        row = client.accounts.get(till)
         assert row is not None
         unit = row.unit
-        own = client.open_account(unit, signer=bob).id
-        client.set_credit_limit(unit, own, 100)
-        client.transfer(own, till, 60, signer=bob)
-        assert client.balance(own, signer=bob) == 40  # what it can still spend
+        own = client.accounts.open(unit, signer=bob).id
+        client.units.set_credit_limit(unit, own, 100)
+        client.payments.transfer(own, till, 60, signer=bob)
+        assert client.accounts.balance(own, signer=bob) == 40  # what it can still spend
         with pytest.raises(errors.CreditInUse):
-            client.set_credit_limit(unit, own, 59)
+            client.units.set_credit_limit(unit, own, 59)
         with pytest.raises(errors.InsufficientFunds):
-            client.transfer(own, till, 41, signer=bob)
-        before = client.balance(till)
-        client.burn(unit, till, 60)
-        assert client.balance(till) == before - 60
+            client.payments.transfer(own, till, 41, signer=bob)
+        before = client.accounts.balance(till)
+        client.units.burn(unit, till, 60)
+        assert client.accounts.balance(till) == before - 60
         with pytest.raises(errors.AccountNotFound):
-            client.burn(unit, shop, 1)
+            client.units.burn(unit, shop, 1)
         with pytest.raises(errors.UnitNotFound):
-            client.burn(unit, own, 1, signer=bob)
+            client.units.burn(unit, own, 1, signer=bob)
 
 
 def test_hold_is_reserved_captured_and_released(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
-        before = client.balance(shop, signer=bob)
-        with client.reserve(till, shop, 1_000, payee=bob) as hold:
+        before = client.accounts.balance(shop, signer=bob)
+        with client.holds.reserve(till, shop, 1_000, payee=bob) as hold:
             hold.capture(400)
             hold.extend(500, expires_in_s=90)
             hold.capture(1_400)
-        assert client.balance(shop, signer=bob) == before + 1_400
-        many = client.transfers(till * 20_000, shop * 20_000, [1] * 20_000)
+        assert client.accounts.balance(shop, signer=bob) == before + 1_400
+        many = client.payments.transfer_many(till * 20_000, shop * 20_000, [1] * 20_000)
         assert all(receipt.ok for receipt in many)
-        assert client.balance(shop, signer=bob) == before + 21_400
+        assert client.accounts.balance(shop, signer=bob) == before + 21_400
 
 
 def test_open_holds_are_listed_with_their_age(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
-        assert client.open_holds(till) == []
-        first = client.reserve(till, shop, 700, expires_in_s=300)
-        ended = client.reserve(till, shop, 50, payee=bob)
-        second = client.reserve(till, shop, 40, payee=bob)
+        assert client.holds.list_open(till) == []
+        first = client.holds.reserve(till, shop, 700, expires_in_s=300)
+        ended = client.holds.reserve(till, shop, 50, payee=bob)
+        second = client.holds.reserve(till, shop, 40, payee=bob)
         ended.release()
         second.capture(15)
-        rows = client.open_holds(till)
+        rows = client.holds.list_open(till)
         assert [(row.hold, row.rest) for row in rows] == [(first.id, 700), (second.id, 25)]
-        assert client.open_holds(shop, signer=bob) == rows  # the payee sees them too
+        assert client.holds.list_open(shop, signer=bob) == rows  # the payee sees them too
         with pytest.raises(LookupError):
-            client.open_holds(shop)
+            client.holds.list_open(shop)
         key = layout.directory / "keys" / "alice-lists.key"
         write_key_file(key, new_key_file(ALICE.seed, "alice", alice.principal))
         options = ("-p", layout.directory, "-k", key, "--json")
@@ -123,38 +123,38 @@ def test_channel_is_opened_redeemed_and_closed(layout: ClusterLayout, accounts: 
         Client.from_profile(layout.directory, key=alice) as payer,
         Client.from_profile(layout.directory, key=bob) as payee,
     ):
-        had, before = payer.balance(till), payee.balance(shop)
-        channel = payer.open_channel(till, shop, 1_000, SigningKey(b"\x54" * 32), add_key=True)
+        had, before = payer.accounts.balance(till), payee.accounts.balance(shop)
+        channel = payer.channels.open(till, shop, 1_000, SigningKey(b"\x54" * 32), add_key=True)
         handed_over = [channel.voucher(amount).hex() for amount in (200, 500, 700)]
         received = [Voucher.from_hex(text) for text in handed_over]
-        (row,) = payee.get_channels([channel.id])
+        (row,) = payee.channels.get([channel.id])
         assert row is not None
         assert (row.payee_account, row.rest) == (shop, 1_000)
         for voucher in received:
             voucher.verify(row.key)
-        payee.redeem(received[-1])
-        assert payee.balance(shop) == before + 700
+        payee.channels.redeem(received[-1])
+        assert payee.accounts.balance(shop) == before + 700
         forged = Voucher.sign(SigningKey(b"\x55" * 32), payer.ledger_id, channel.id, 900)
         with pytest.raises(errors.InvalidVoucher):
             forged.verify(channel.key.public_key)
         with pytest.raises(errors.BadVoucher):
-            payee.redeem(forged)
+            payee.channels.redeem(forged)
         with pytest.raises(errors.VoucherLowered):
-            payee.redeem(received[0])
+            payee.channels.redeem(received[0])
         above = channel.voucher(1_200)
-        payee.redeem(above)
-        assert payee.balance(shop) == before + 1_000
+        payee.channels.redeem(above)
+        assert payee.accounts.balance(shop) == before + 1_000
         with pytest.raises(errors.ChannelExhausted):
-            payee.redeem(channel.voucher(1_300))
-        payer.top_up(channel.id, 500)
-        (again,) = payee.redeem_many([received[0], above, received[1]])
+            payee.channels.redeem(channel.voucher(1_300))
+        payer.channels.top_up(channel.id, 500)
+        (again,) = payee.channels.redeem_many([received[0], above, received[1]])
         assert again.ok
-        assert payee.balance(shop) == before + 1_200
-        assert payer.balance(till) == had - 1_500
-        payee.close_channel(channel.id)
-        assert payer.balance(till) == had - 1_200
+        assert payee.accounts.balance(shop) == before + 1_200
+        assert payer.accounts.balance(till) == had - 1_500
+        payee.channels.close(channel.id)
+        assert payer.accounts.balance(till) == had - 1_200
         with pytest.raises(errors.ChannelEnded):
-            payee.redeem(channel.voucher(1_300))
+            payee.channels.redeem(channel.voucher(1_300))
 
 
 def test_mixed_outcomes_in_a_batch_match_their_envelopes(
@@ -170,7 +170,7 @@ def test_mixed_outcomes_in_a_batch_match_their_envelopes(
                 draft.add(Transfer(till, shop, amount))
             return draft.seal()
 
-        before = client.balance(shop, signer=bob)
+        before = client.accounts.balance(shop, signer=bob)
         first, stranger = payment(1), Signer(SigningKey(b"\x53" * 32), alice.principal)
         receipt = client.submit(first)
         outcomes = client.submit_many(
@@ -193,7 +193,7 @@ def test_mixed_outcomes_in_a_batch_match_their_envelopes(
         assert isinstance(unknown, errors.UnknownKey)
         assert isinstance(plain, Receipt)
         assert plain.ok
-        assert client.balance(shop, signer=bob) == before + 1 + 2 + 3 + 6
+        assert client.accounts.balance(shop, signer=bob) == before + 1 + 2 + 3 + 6
 
 
 def test_unsent_envelope_resolves_to_not_yet_or_never(
@@ -225,7 +225,7 @@ def test_client_with_a_slow_clock_can_pay(layout: ClusterLayout, accounts: Accou
     alice, bob, till, shop = accounts
     slow = Environment(now_ns=lambda: time.time_ns() - 3_600_000_000_000)
     with Client.from_profile(layout.directory, key=bob) as payee:
-        before = payee.balance(shop)
+        before = payee.accounts.balance(shop)
         with Client(
             layout.endpoints,
             layout.genesis,
@@ -234,8 +234,8 @@ def test_client_with_a_slow_clock_can_pay(layout: ClusterLayout, accounts: Accou
             read_key=payee.signer,
             surroundings=slow,
         ) as client:
-            client.transfer(till, shop, 3, reference=time.time_ns(), unique=True)
-        assert payee.balance(shop) == before + 3
+            client.payments.transfer(till, shop, 3, reference=time.time_ns(), unique=True)
+        assert payee.accounts.balance(shop) == before + 3
 
 
 def test_the_example_of_the_readme_runs(layout: ClusterLayout, repository_root: Path) -> None:
@@ -255,11 +255,11 @@ def test_audit_log_lists_account_reads_from_all_nodes(
     _, _, till, shop = accounts
     auditor = SigningKey(b"\x53" * 32)
     with Client.from_profile(layout.directory) as operator:
-        operator.add_key(auditor, Scope.AUDIT)
+        operator.keys.add(auditor, Scope.AUDIT)
     for endpoint in layout.endpoints:
         with Client([endpoint], layout.genesis, tls=layout.ca_pem, read_key=auditor) as client:
-            assert client.get_accounts([shop]) != [None]
-            assert client.get_accounts([till]) != [None]
+            assert client.accounts.get_many([shop]) != [None]
+            assert client.accounts.get_many([till]) != [None]
     endpoints = ",".join(("127.0.0.1:9", *layout.endpoints))
     monkeypatch.setenv("TALLYSTICK_ENDPOINTS", endpoints)  # nothing listens on the first endpoint
     profile = ("-p", layout.directory)
@@ -282,7 +282,7 @@ def test_auditor_can_read_any_accounts_history(layout: ClusterLayout, accounts: 
     alice, bob, till, shop = accounts
     auditor = SigningKey(b"\x56" * 32)
     with Client.from_profile(layout.directory) as client:
-        first = client.add_key(auditor, Scope.AUDIT)
+        first = client.keys.add(auditor, Scope.AUDIT)
         with client.holds.reserve(till, shop, 20, signer=alice, payee=bob) as hold:
             hold.capture(5)
         with pytest.raises(errors.InsufficientFunds):
@@ -324,8 +324,8 @@ def test_a_record_is_proved_by_all_nodes_and_checked_offline(
 ) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
-        paid = client.transfer(till, shop, 7)
-        receipt = client.signed_receipt(shop, paid.sequence, signer=bob)
+        paid = client.payments.transfer(till, shop, 7)
+        receipt = client.proofs.receipt(shop, paid.sequence, signer=bob)
         assert receipt is not None
         assert client.genesis is not None
         assert receipt.verify(client.genesis).cosigners == {1, 2, 3}
@@ -363,13 +363,13 @@ async def test_callers_do_not_notice_that_the_leader_is_killed(
     alice, bob, till, shop = accounts
     leader = wait_ready(layout, 60)
     async with AsyncClient.from_profile(layout.directory, key=alice) as client:
-        before = await client.balance(shop, signer=bob)
+        before = await client.accounts.balance(shop, signer=bob)
         paid = 0
 
         async def caller(count: int) -> None:
             nonlocal paid
             for _ in range(count):
-                await client.transfer(till, shop, 1)
+                await client.payments.transfer(till, shop, 1)
                 paid += 1
 
         callers = [asyncio.ensure_future(caller(100)) for _ in range(20)]
@@ -379,9 +379,9 @@ async def test_callers_do_not_notice_that_the_leader_is_killed(
         await asyncio.gather(*callers)
         assert paid == 2_000
         with pytest.raises(errors.ConnectionFailed, match="of 3 nodes signed the log"):
-            await client.signed_checkpoint(deadline_s=3)
-        await client.signed_checkpoint(quorum=2)
-        assert await client.balance(shop, signer=bob) == before + 2_000
+            await client.proofs.checkpoint(deadline_s=3)
+        await client.proofs.checkpoint(quorum=2)
+        assert await client.accounts.balance(shop, signer=bob) == before + 2_000
         start_node(layout, leader)
         wait_ready(layout, 60)
         statuses = [

@@ -26,14 +26,14 @@ with Client.from_profile(sys.argv[1], read_deadline_s=30) as client:
     shop = client.accounts.open(unit, signer=bank, deadline_s=30).id
     ann = client.principals.onboard("ann", unit, deadline_s=30)
     client.units.issue(unit, ann.account, 1_000, signer=bank, deadline_s=30)
-    client.transfer(ann.account, shop, 100, signer=ann.spender, deadline_s=30)
-    with client.reserve(ann.account, shop, 50, signer=ann.spender, payee=bank) as hold:
+    client.payments.transfer(ann.account, shop, 100, signer=ann.spender, deadline_s=30)
+    with client.holds.reserve(ann.account, shop, 50, signer=ann.spender, payee=bank) as hold:
         hold.capture(20)
     try:
-        client.transfer(ann.account, shop, 10_000, signer=ann.spender, deadline_s=30)
+        client.payments.transfer(ann.account, shop, 10_000, signer=ann.spender, deadline_s=30)
     except errors.InsufficientFunds as refused:
         print(refused.code)
-    print(client.balance(shop, signer=bank))
+    print(client.accounts.balance(shop, signer=bank))
 """
 
 # These cover what the core would do: seal, hash, and check keys and proofs.

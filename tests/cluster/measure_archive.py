@@ -38,7 +38,7 @@ def archiving(layout: ClusterLayout, archive: Path) -> Iterator[None]:
     key, key_path = SigningKey(os.urandom(32)), layout.directory / "audit.key"
     options = {"tls": layout.ca_pem, "signer": layout.operator_key}
     with Client(layout.endpoints, layout.genesis, **options) as client:
-        client.add_key(key, Scope.AUDIT)
+        client.keys.add(key, Scope.AUDIT)
     operator = operator_principal(layout.ledger_id, 0)
     write_key_file(key_path, new_key_file(key.seed, "audit", operator))
     write_client_profile(layout)

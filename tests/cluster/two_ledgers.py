@@ -55,12 +55,12 @@ async def side(directory: Path, symbol: str) -> AsyncIterator[Side]:
         made = Side(layout, node, client)
         for number, name in enumerate(("payer", "payee", "agent", "rival", "stranger"), 1):
             key = SigningKey(bytes([number]) * 32)
-            made.signers[name] = Signer(key, (await client.register_principal(key)).id)
+            made.signers[name] = Signer(key, (await client.principals.register(key)).id)
         made.signers["spare"] = issuer = made.signers["agent"]
-        made.unit = (await client.create_unit(symbol, 2, issuer.principal)).id
+        made.unit = (await client.units.create(symbol, 2, issuer.principal)).id
         for name, signer in made.signers.items():
-            made.accounts[name] = (await client.open_account(made.unit, signer=signer)).id
-            await client.issue(made.unit, made.accounts[name], 10**12, signer=issuer)
+            made.accounts[name] = (await client.accounts.open(made.unit, signer=signer)).id
+            await client.units.issue(made.unit, made.accounts[name], 10**12, signer=issuer)
         yield made
 
 

@@ -28,7 +28,7 @@ async def test_c19_reserve_fails_closed_when_the_ledger_is_down(market: Market) 
     # the other client may not have noticed the disconnect yet
     async with market.new_client() as client:
         with pytest.raises(errors.ConnectionFailed):
-            async with client.reserve(
+            async with client.holds.reserve(
                 market.payer_account, market.payee_account, 100, payee=market.payee, deadline_s=0.2
             ):
                 served.append("for nothing")
@@ -37,7 +37,7 @@ async def test_c19_reserve_fails_closed_when_the_ledger_is_down(market: Market) 
 
 async def test_c19_existing_hold_stays_usable_during_an_outage(market: Market) -> None:
     """The explicit policy: existing holds can still be used, up to the reserved amount."""
-    pinned = await market.client.reserve(
+    pinned = await market.client.holds.reserve(
         market.payer_account, market.payee_account, 100, payee=market.payee
     )
     await pinned.observe(40)
@@ -47,7 +47,7 @@ async def test_c19_existing_hold_stays_usable_during_an_outage(market: Market) -
         await pinned.observe(101)
     market.cluster.leader = leader
     await pinned.end()
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 100
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 100
 
 
 async def test_c20_unknown_outcome_is_resolved_without_paying_twice(market: Market) -> None:
@@ -69,17 +69,19 @@ async def test_c20_unknown_outcome_is_resolved_without_paying_twice(market: Mark
     client = market.client
     for manner in (Manner.DROP_ANSWER, Manner.COMMIT_UNAVAILABLE):
         market.cluster.nodes[0].manners.append(manner)
-        receipt = await client.transfer(market.payer_account, market.payee_account, 25)
+        receipt = await client.payments.transfer(market.payer_account, market.payee_account, 25)
         assert receipt.ok
-    assert await client.balance(market.payee_account, signer=market.payee) == 50
+    assert await client.accounts.balance(market.payee_account, signer=market.payee) == 50
 
     # If no node responds in time, the outcome is reported as unknown. The id resolves it later.
     market.cluster.nodes[0].manners.append(Manner.COMMIT_AND_HANG)
     with pytest.raises(OutcomeUnknown) as caught:
-        await client.transfer(market.payer_account, market.payee_account, 25, deadline_s=0.3)
+        await client.payments.transfer(
+            market.payer_account, market.payee_account, 25, deadline_s=0.3
+        )
     found = await client.resolve(caught.value)
     assert found.presence is Presence.FOUND
     assert found.receipt is not None
     assert found.receipt.ok
     await asyncio.sleep(0)
-    assert await client.balance(market.payee_account, signer=market.payee) == 75
+    assert await client.accounts.balance(market.payee_account, signer=market.payee) == 75

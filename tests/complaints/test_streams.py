@@ -26,17 +26,19 @@ async def test_c07_stream_without_final_usage_is_still_billed(market: Market) ->
     for _ in range(20):
         past.add(market.payee_account, "", 50)
     sizing = RollingP95(past, slice_size=50)
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
     ) as hold:
         used = 0
         async for cost in _answer():
             used += cost
             await hold.observe(used)
-            (row,) = await market.client.get_holds([hold.id])
+            (row,) = await market.client.holds.get([hold.id])
             assert row is not None
             assert row.maximum >= used
-    assert await market.client.balance(market.payee_account, signer=market.payee) == sum(CHUNKS)
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == sum(
+        CHUNKS
+    )
 
 
 async def test_c08_disconnected_client_is_still_billed(market: Market) -> None:
@@ -54,7 +56,7 @@ async def test_c08_disconnected_client_is_still_billed(market: Market) -> None:
 
     # Here: leaving the `with` block charges the observed usage, however it is left.
     async def gateway(served: "asyncio.Future[None]") -> None:
-        async with market.client.reserve(
+        async with market.client.holds.reserve(
             market.payer_account, market.payee_account, 1_000, payee=market.payee
         ) as hold:
             used = 0
@@ -73,7 +75,7 @@ async def test_c08_disconnected_client_is_still_billed(market: Market) -> None:
         await asyncio.wait([task])
         assert task.cancelled()
     assert billed == []
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 80
-    row = await market.client.get_account(market.payer_account)
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 80
+    row = await market.client.accounts.get(market.payer_account)
     assert row is not None
     assert row.debits_pending == 0

@@ -187,22 +187,22 @@ async def _populated(
     owners = []
     for _ in range(3):
         key = new_key()
-        owners.append(Signer(key, (await client.register_principal(key)).id))
-    unit = (await client.create_unit("TOKEN", 0, owners[0].principal)).id
+        owners.append(Signer(key, (await client.principals.register(key)).id))
+    unit = (await client.units.create("TOKEN", 0, owners[0].principal)).id
     parties = []
     for owner in owners:
-        party = Party(owner, (await client.open_account(unit, signer=owner)).id)
+        party = Party(owner, (await client.accounts.open(unit, signer=owner)).id)
         party.keys[Scope.OWNER] = owner.key
         for scope in (Scope.SPEND, Scope.METER, Scope.READ, Scope.CHANNEL):
             party.keys[scope] = new_key()
-            await client.add_key(party.keys[scope], scope, signer=owner)
+            await client.keys.add(party.keys[scope], scope, signer=owner)
         parties.append(party)
     alice, bob, stranger = parties
     auditor = new_key()
-    await client.add_key(auditor, Scope.AUDIT)
-    await client.issue(unit, alice.account, FUNDS, signer=alice.owner)
-    receipt = await client.transfer(alice.account, bob.account, PAID, signer=alice.owner)
-    hold = await client.reserve(alice.account, bob.account, 7, signer=alice.owner)
+    await client.keys.add(auditor, Scope.AUDIT)
+    await client.units.issue(unit, alice.account, FUNDS, signer=alice.owner)
+    receipt = await client.payments.transfer(alice.account, bob.account, PAID, signer=alice.owner)
+    hold = await client.holds.reserve(alice.account, bob.account, 7, signer=alice.owner)
     found = await client.get_envelope(receipt.sequence, signer=alice.owner)
     return World(
         node,

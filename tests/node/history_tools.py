@@ -68,16 +68,16 @@ async def new_market(client: AsyncClient) -> Market:
     signers = []
     for number in range(1, 4):
         key = SigningKey(bytes([number]) * 32)
-        signers.append(Signer(key, (await client.register_principal(key)).id))
+        signers.append(Signer(key, (await client.principals.register(key)).id))
     alice, bob, stranger = signers
-    unit = (await client.create_unit("TOKEN", 0, alice.principal)).id
+    unit = (await client.units.create("TOKEN", 0, alice.principal)).id
     market = Market(alice, bob, stranger, {})
     for name, signer in (("alice", alice), ("bob", bob), ("stranger", stranger)):
-        opened = await client.open_account(unit, signer=signer)
+        opened = await client.accounts.open(unit, signer=signer)
         market.accounts[name] = opened.id
         market.note(opened.receipt.sequence, name)
     for name in ("alice", "stranger"):
-        receipt = await client.issue(unit, market.accounts[name], 1_000, signer=alice)
+        receipt = await client.units.issue(unit, market.accounts[name], 1_000, signer=alice)
         market.note(receipt.sequence, name)
     return market
 
@@ -86,14 +86,14 @@ async def pay(client: AsyncClient, market: Market, count: int) -> None:
     """Pays one minor unit from alice to bob repeatedly, one envelope per payment."""
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     for _ in range(count):
-        receipt = await client.transfer(alice, bob, 1, signer=market.alice)
+        receipt = await client.payments.transfer(alice, bob, 1, signer=market.alice)
         market.note(receipt.sequence, "alice", "bob")
 
 
 async def pay_oneself(client: AsyncClient, market: Market) -> int:
     """Moves one minor unit between the stranger and bob, outside alice's history."""
     accounts = market.accounts
-    receipt = await client.transfer(
+    receipt = await client.payments.transfer(
         accounts["stranger"], accounts["bob"], 1, signer=market.stranger
     )
     market.note(receipt.sequence, "stranger", "bob")
@@ -104,7 +104,7 @@ async def until_ended(client: AsyncClient, hold: bytes, signer: Signer) -> None:
     """Waits until the node has swept an expired hold."""
     async with asyncio.timeout(30):
         while True:
-            (row,) = await client.get_holds([hold], signer=signer)  # type: ignore[list-item]
+            (row,) = await client.holds.get([hold], signer=signer)  # type: ignore[list-item]
             if row is None or row.status != 1:
                 return
             await asyncio.sleep(0.05)

@@ -93,16 +93,16 @@ async def _grow(client: AsyncClient, market: Market, world: dict[str, object]) -
     assert isinstance(refused, list)
     for amount in (10**6, 10**7):
         with pytest.raises(errors.RecordRefused) as caught:
-            await client.transfer(alice, bob, amount, signer=market.alice)
+            await client.payments.transfer(alice, bob, amount, signer=market.alice)
         market.note(caught.value.receipt.sequence, "alice")
         refused.append(caught.value.receipt.sequence)
-    hold = await client.reserve(alice, bob, 10, signer=market.alice, payee=market.bob)
+    hold = await client.holds.reserve(alice, bob, 10, signer=market.alice, payee=market.bob)
     captured = await hold.capture(4, final=True)
     market.note(hold.receipt.sequence, "alice", "bob")
     market.note(captured.sequence, "alice", "bob")
     world["captured"] = captured.sequence
     short = await with_short_life(
-        lambda life_s: client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=life_s)
+        lambda life_s: client.holds.reserve(alice, bob, 5, signer=market.alice, expires_in_s=life_s)
     )
     market.note(short.receipt.sequence, "alice", "bob")
     await until_ended(client, short.id, market.alice)

@@ -46,10 +46,10 @@ async def found(directory: Path) -> Path:
     async with node_at(home), client_of(layout) as client:
         market = await new_market(client)
         alice, bob = market.accounts["alice"], market.accounts["bob"]
-        (account,) = await client.get_accounts([alice], signer=market.alice)
+        (account,) = await client.accounts.get_many([alice], signer=market.alice)
         assert account is not None
-        await client.issue(account.unit, alice, FUNDS, signer=market.alice)
-        await client.transfer(alice, bob, 1, signer=market.alice)
+        await client.units.issue(account.unit, alice, FUNDS, signer=market.alice)
+        await client.payments.transfer(alice, bob, 1, signer=market.alice)
     return home
 
 

@@ -126,7 +126,7 @@ def test_ledger_is_followed_restored_and_audited(nodes, run, clock, url, tmp_pat
     assert nodes.settled() == digest
     assert shop.receipt(first, tmp_path / "again.tlog-proof", 1, 2)
     with client_of(nodes) as client:
-        client.refund(refunded, 1, signer=shop.signer)
+        client.payments.refund(refunded, 1, signer=shop.signer)
     with following(url, log):
         wait_until_signed(checked["epochs"] + 1, pay_after(20))
     digest = nodes.settled().hex()

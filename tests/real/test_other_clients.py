@@ -242,7 +242,7 @@ def test_full_envelopes_pass_through_nginx_with_the_guides_settings(ledger):
             with Client([address], nodes.layout.genesis, tls=None, signer=ledger.payer) as client:
                 payer, payee = ledger.accounts
                 for _ in range(4):
-                    client.transfers(payer * 8_190, payee * 8_190, [1] * 8_190)
+                    client.payments.transfer_many(payer * 8_190, payee * 8_190, [1] * 8_190)
                 assert client.accounts.balance(payee) == 4 * 8_190
         finally:
             nginx.terminate()

@@ -18,13 +18,15 @@ from tallystick_ledger.state_rows import HoldRow, HoldStatus
 def reserve(market: Market) -> Callable[..., Reservation]:
     def make(**options: object) -> Reservation:
         options = {"payee": market.payee, "expires_in_s": 60} | options
-        return market.client.reserve(market.payer_account, market.payee_account, 100, **options)
+        return market.client.holds.reserve(
+            market.payer_account, market.payee_account, 100, **options
+        )
 
     return make
 
 
 async def row_of(market: Market, hold: Hold) -> HoldRow:
-    (row,) = await market.client.get_holds([hold.id])
+    (row,) = await market.client.holds.get([hold.id])
     assert row is not None
     return row
 
@@ -116,7 +118,7 @@ async def test_payer_renews_hold_until_the_payee_ends_it(
     async with reserve(payee=None) as hold:
         await pass_time(market, hold, 31)
         assert hold.left_s() == pytest.approx(60)
-        await market.client.capture(hold.id, 5, final=True, signer=market.payee)
+        await market.client.holds.capture(hold.id, 5, final=True, signer=market.payee)
         await pass_time(market, hold, 31)  # rejected, which is harmless
         renewer = hold._upkeep
         assert renewer._timer is None or not renewer._is_kept
@@ -146,7 +148,7 @@ async def test_closing_the_client_releases_open_holds(
         await market.client.close()
         assert not hold.is_open
     async with market.new_client() as other:
-        (row,) = await other.get_holds([hold.id])
+        (row,) = await other.holds.get([hold.id])
     assert row is not None
     assert row.status is HoldStatus.RELEASED
 

@@ -289,10 +289,10 @@ def _offer(world: World, symbol: str) -> None:
     """Publishes a card that prices a meter at one minor unit."""
     unit = load_book(world.directory).unit(symbol)
     with Client.from_profile(world.directory, key="bob") as bob:
-        model = bob.register_name(NameKind.MODEL, "small").id
-        meter = bob.register_name(NameKind.METER, "tokens").id
+        model = bob.names.register(NameKind.MODEL, "small").id
+        meter = bob.names.register(NameKind.METER, "tokens").id
         line = Price(CardId(bytes(16)), model, meter, 10**6)
-        card = bob.publish_card(unit, [line], effective_in_s=0.01).id
+        card = bob.cards.publish(unit, [line], effective_in_s=0.01).id
     world.words |= {"MODEL": model.hex(), "METER": meter.hex(), "CARD": card.hex()}
 
 

@@ -105,7 +105,7 @@ def test_quote_uses_registered_model_and_meter_names(run: Run, charged: str) -> 
 def test_unknown_provider_is_named_in_the_error(charged: str) -> None:
     assert charged
     with Client.from_profile(Path(), key="alice") as client:
-        listing = client.market("input=1", providers=["shop"])
+        listing = client.cards.compare("input=1", providers=["shop"])
     with pytest.raises(InvalidArgument, match="No provider has registered the name 'shop'"):
         listing.cheapest()
 

@@ -170,7 +170,7 @@ def test_cheapest_offer_error_explains_why_none_is_priced(run: Run) -> None:
     publish(run, {"m": ACME})
     with Client.from_profile(Path(), key="alice") as client:  # noqa: SIM117 - two subjects
         with pytest.raises(InvalidArgument, match="the rate card is not in force at that time"):
-            client.market("input=1").cheapest()
+            client.cards.compare("input=1").cheapest()
 
 
 def dated(days: int) -> str:

@@ -37,10 +37,12 @@ def offer(
     monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # lets a card take effect in the past
     (unit,) = run("unit", "list", "--json").json["units"]
     with Client.from_profile(tmp_path, key="bob") as bob:
-        model = bob.register_name(NameKind.MODEL, "m-small").id
-        meter = bob.register_name(NameKind.METER, "tokens").id
+        model = bob.names.register(NameKind.MODEL, "m-small").id
+        meter = bob.names.register(NameKind.METER, "tokens").id
         line = Price(CardId(bytes(16)), model, meter, 10**15)
-        card = bob.publish_card(UnitId(bytes.fromhex(unit["unit"])), [line], effective_in_s=0.01).id
+        card = bob.cards.publish(
+            UnitId(bytes.fromhex(unit["unit"])), [line], effective_in_s=0.01
+        ).id
     return Offer(card, model, meter)
 
 

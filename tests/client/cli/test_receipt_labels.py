@@ -31,12 +31,14 @@ PAID = "0.000014 USD for chat: 14 input"
 def sale(layout):
     with Client.from_profile(layout.directory) as client:
         keys = [SigningKey(each * 32) for each in (b"a", b"b")]
-        ann, lab = (Signer(key, client.register_principal(key).id) for key in keys)
-        unit = client.create_unit("USD", 9, ann.principal).id
-        payer, payee = (client.open_account(unit, signer=each).id for each in (ann, lab))
-        issued = client.issue(unit, payer, 10**9, signer=ann)
-        meter = client.register_name(NameKind.METER, "input", signer=lab).id
-        models = [client.register_name(NameKind.MODEL, x, signer=lab).id for x in ("chat", "other")]
+        ann, lab = (Signer(key, client.principals.register(key).id) for key in keys)
+        unit = client.units.create("USD", 9, ann.principal).id
+        payer, payee = (client.accounts.open(unit, signer=each).id for each in (ann, lab))
+        issued = client.units.issue(unit, payer, 10**9, signer=ann)
+        meter = client.names.register(NameKind.METER, "input", signer=lab).id
+        models = [
+            client.names.register(NameKind.MODEL, x, signer=lab).id for x in ("chat", "other")
+        ]
         lines = [QuoteLine(model, meter, 10**9) for model in sorted(models)]
         terms = {"cap": 10**9, "not_after_ns": time.time_ns() + 10**12}
         quote = make_quote(lab, client.ledger_id, ann.principal, unit, lines, **terms)

@@ -15,7 +15,7 @@ from tallystick_ledger.records import Transfer
 async def test_insufficient_funds_error_states_the_amount(market: Market, tmp_path: Path) -> None:
     accounts = (market.payer_account, market.payee_account)
     with pytest.raises(errors.InsufficientFunds) as caught:
-        await market.client.transfer(*accounts, 2_000_000)
+        await market.client.payments.transfer(*accounts, 2_000_000)
     error = caught.value
     assert (error.needed, error.account) == (2_000_000, market.payer_account)
     assert error.message == "The balance is too low."
@@ -35,12 +35,12 @@ async def test_insufficient_funds_error_states_the_amount(market: Market, tmp_pa
         address_book=tmp_path,
     ) as client:
         with pytest.raises(errors.InsufficientFunds) as caught:
-            await client.reserve(*accounts, 1_000_001)
+            await client.holds.reserve(*accounts, 1_000_001)
         assert caught.value.details == "The account payer.token does not have 1000.001 TOKEN."
         assert caught.value.message == "The balance is too low for 1000.001 TOKEN."
-        await client.reserve(*accounts, 999_999)
+        await client.holds.reserve(*accounts, 999_999)
         with pytest.raises(errors.FundsHeld) as held:
-            await client.transfer(*accounts, 2)
+            await client.payments.transfer(*accounts, 2)
         assert held.value.details == (
             "The account payer.token has 0.002 TOKEN, but part of it is reserved by holds."
         )
@@ -50,7 +50,7 @@ async def test_insufficient_funds_error_states_the_amount(market: Market, tmp_pa
         (tmp_path / "tallystick-book.json").write_text("{")
         # not an error about a damaged address book
         with pytest.raises(errors.InsufficientFunds) as caught:
-            await client.transfer(*accounts, 2_000_000)
+            await client.payments.transfer(*accounts, 2_000_000)
         assert caught.value.needed == 2_000_000
 
 
@@ -93,7 +93,7 @@ async def test_error_has_a_record_index_only_for_multi_record_envelopes(market: 
     with pytest.raises(errors.InsufficientFunds, match=r"^INSUFFICIENT_FUNDS: Record 1: "):
         receipt.require_ok()
     with pytest.raises(errors.HoldNotFound) as caught:
-        await market.client.capture(bytes(16).hex(), 1)
+        await market.client.holds.capture(bytes(16).hex(), 1)
     assert caught.value.message == caught.value.refusal.meaning
 
 
@@ -103,12 +103,12 @@ async def test_error_message_omits_node_addresses_and_envelope_ids(market: Marke
     for node in nodes:
         node.manners.extend([Manner.BREAK] * 1_000)
     with pytest.raises(errors.OutcomeUnknown) as unknown:
-        await market.client.transfer(*accounts, 1, deadline_s=0.2)
+        await market.client.payments.transfer(*accounts, 1, deadline_s=0.2)
     for node in nodes:
         await node.stop()
     async with market.new_client() as client:
         with pytest.raises(errors.ConnectionFailed) as unreachable:
-            await client.transfer(*accounts, 1, deadline_s=0.2)
+            await client.payments.transfer(*accounts, 1, deadline_s=0.2)
     assert unknown.value.message == "The outcome of this payment is not known yet."
     assert unknown.value.envelope_id.hex() in unknown.value.details
     assert unreachable.value.message == "Payments are not available at the moment."

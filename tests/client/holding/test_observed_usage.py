@@ -34,13 +34,13 @@ NOTHING = ServedUsage(NameId(NO_ID), NameId(NO_ID), ())
 async def reserve(market: Market) -> Reserve:
     """Reserves under a card that charges 2 per input token and 8 per output token."""
     shop = await Shop.open(market)
-    card = await market.client.card(await small_card(shop))
+    card = await market.client.cards.read(await small_card(shop))
     assert card is not None
     model = shop.name(NameKind.MODEL, "m-small")
 
     def make(maximum: int, overrun: Overrun = Overrun.REJECT, debt_limit: int = 0) -> Reservation:
         terms = card.terms(model, overrun=overrun, debt_limit=debt_limit)
-        return market.client.reserve(
+        return market.client.holds.reserve(
             market.payer_account,
             market.payee_account,
             maximum,
@@ -52,7 +52,7 @@ async def reserve(market: Market) -> Reserve:
 
 
 async def row_of(market: Market, hold: Hold) -> HoldRow:
-    (row,) = await market.client.get_holds([hold.id])
+    (row,) = await market.client.holds.get([hold.id])
     assert row is not None
     return row
 
@@ -67,7 +67,7 @@ async def test_stream_is_charged_for_its_last_observed_usage(
         assert hold.captured == 0
     row = await row_of(market, hold)
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 378)
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 378
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 378
 
 
 async def test_capture_records_the_usage_source(market: Market, reserve: Reserve) -> None:
@@ -84,7 +84,7 @@ async def test_the_card_is_read_once(market: Market, reserve: Reserve) -> None:
     reads = [node.reads for node in market.cluster.nodes]
     async with reserve(1_000) as hold:
         await hold.observe_usage("input=1,output=1")
-    assert await market.client.card(hold._tariff.card, model=hold._tariff.model) is not None
+    assert await market.client.cards.read(hold._tariff.card, model=hold._tariff.model) is not None
     assert [node.reads for node in market.cluster.nodes] == reads
     assert (await row_of(market, hold)).captured == 10
 
@@ -97,7 +97,7 @@ async def test_a_card_of_a_provider_without_a_name_is_read_once(market: Market) 
     assert listed is not None
     assert not listed.providers
     accounts = (market.payer_account, market.payee_account)
-    async with client.reserve(
+    async with client.holds.reserve(
         *accounts, 90, terms=listed.terms("m-small"), payee=market.payee
     ) as hold:
         reads = [node.reads for node in cluster.nodes]
@@ -134,7 +134,7 @@ async def test_a_tier_that_was_not_agreed_is_refused_at_once(market: Market) -> 
     card = await market.client.cards.read(await shop.publish(lines))
     assert card is not None
     accounts, payee = (market.payer_account, market.payee_account), market.payee
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         *accounts, 500, terms=card.terms("m-small"), payee=payee
     ) as hold:
         await hold.observe_usage("input=3")
@@ -143,7 +143,7 @@ async def test_a_tier_that_was_not_agreed_is_refused_at_once(market: Market) -> 
         assert caught.value.code == "PRICE_NOT_AGREED"
     assert hold.captured == 6
     terms = card.terms("m-small", tiers=["batch"])
-    async with market.client.reserve(*accounts, 500, terms=terms, payee=payee) as hold:
+    async with market.client.holds.reserve(*accounts, 500, terms=terms, payee=payee) as hold:
         await hold.observe_usage("input=4", tier="batch")
     assert hold.captured == 36
 
@@ -182,7 +182,7 @@ async def test_capture_in_finally_succeeds_in_a_cancelled_task(
             used.set()
             await asyncio.Event().wait()
         finally:
-            await market.client.capture_usage(
+            await market.client.holds.capture_usage(
                 hold.id, "input=5,output=46", final=True, signer=market.payee
             )
 
@@ -222,7 +222,7 @@ async def test_hold_is_released_if_caller_is_cancelled_during_reserve(
         await making
     node.gate.set()
     await market.client._connection.finisher.close(20)
-    assert await market.client.balance(market.payer_account) == 1_000_000
+    assert await market.client.accounts.balance(market.payer_account) == 1_000_000
 
 
 async def test_client_close_captures_usage_of_an_abandoned_hold(
@@ -233,7 +233,7 @@ async def test_client_close_captures_usage_of_an_abandoned_hold(
     await hold.observe_usage("output=3")
     await market.client.close()
     async with market.new_client() as other:
-        (row,) = await other.get_holds([hold.id])
+        (row,) = await other.holds.get([hold.id])
     assert row is not None
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 24)
     await hold.end()  # nothing is left to do
@@ -259,7 +259,9 @@ async def test_an_overrun_that_was_agreed_is_charged(
         await hold.observe_usage("output=13")
         assert hold.observed == charged
     assert hold.captured == charged
-    assert await market.client.balance(market.payee_account, signer=market.payee) == charged
+    assert (
+        await market.client.accounts.balance(market.payee_account, signer=market.payee) == charged
+    )
 
 
 async def test_hold_served_by_its_payee_is_billed_by_usage(
@@ -270,7 +272,7 @@ async def test_hold_served_by_its_payee_is_billed_by_usage(
     async def nothing_more(*_: object) -> None:
         return None
 
-    taken_up = market.client.serve(
+    taken_up = market.client.holds.serve(
         hold.id, 1_000, sizing=hold._sizing, ask_payer=nothing_more, signer=market.payee
     )
     async with taken_up as served:
@@ -281,7 +283,7 @@ async def test_hold_served_by_its_payee_is_billed_by_usage(
 async def test_invalid_observe_call_raises_an_explanatory_error(
     market: Market, reserve: Reserve
 ) -> None:
-    flat = await market.client.reserve(market.payer_account, market.payee_account, 10)
+    flat = await market.client.holds.reserve(market.payer_account, market.payee_account, 10)
     with pytest.raises(errors.InvalidArgument, match=r"observe\(amount\)"):
         await flat.observe_usage("input=1")
     hold = await reserve(1_000)
@@ -322,7 +324,7 @@ async def test_a_charge_that_fails_when_a_generator_is_closed_is_logged(
 
     answer = stream()
     hold = await anext(answer)
-    await market.client.capture(hold.id, 0, final=True, signer=market.payee, usage=NOTHING)
+    await market.client.holds.capture(hold.id, 0, final=True, signer=market.payee, usage=NOTHING)
     with caplog.at_level(logging.ERROR, "tallystick"):
         await answer.aclose()
     assert f"Charging the hold {hold.id.hex()} failed" in caplog.text
@@ -346,9 +348,9 @@ async def test_cached_card_reuses_lines_but_refreshes_its_row(
     del reserve
     shop = await Shop.open(market)
     (before,) = (each for each in await market.client.cards() if not each.superseded_from_ns)
-    first = await market.client.card(before.card)
+    first = await market.client.cards.read(before.card)
     await shop.publish([shop.line("m-small", "input", 1_000_000)], supersedes=before.card)
-    second = await market.client.card(before.card)
+    second = await market.client.cards.read(before.card)
     assert isinstance(first, ListedCard)
     assert isinstance(second, ListedCard)
     assert first.lines is second.lines

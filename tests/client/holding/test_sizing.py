@@ -103,14 +103,14 @@ def _sizing(market: Market, usual: int = 100) -> RollingP95:
 
 
 async def _row(market: Market, hold: Hold) -> HoldRow:
-    (row,) = await market.client.get_holds([hold.id])
+    (row,) = await market.client.holds.get([hold.id])
     assert row is not None
     return row
 
 
 async def test_stream_extends_its_hold_and_captures_observed_usage(market: Market) -> None:
     sizing = _sizing(market)
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
     ) as hold:
         assert hold.maximum == 100
@@ -122,7 +122,7 @@ async def test_stream_extends_its_hold_and_captures_observed_usage(market: Marke
         assert hold.captured == 0
     row = await _row(market, hold)
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 300)
-    assert await market.client.balance(market.payer_account) == 1_000_000 - 300
+    assert await market.client.accounts.balance(market.payer_account) == 1_000_000 - 300
     # One request of 300 among twenty of 100: the 95th percentile stays, the 100th is new.
     assert sizing.first(market.payee_account, 1_000) == 100
     for _ in range(2):
@@ -132,8 +132,8 @@ async def test_stream_extends_its_hold_and_captures_observed_usage(market: Marke
 
 async def test_a_gateway_needs_no_more_than_a_spend_and_a_meter_key(market: Market) -> None:
     spend, meter = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
-    await market.client.add_key(spend, Scope.SPEND)
-    await market.client.add_key(meter, Scope.METER, signer=market.payee)
+    await market.client.keys.add(spend, Scope.SPEND)
+    await market.client.keys.add(meter, Scope.METER, signer=market.payee)
     gateway = market.new_client(Signer(spend, market.payer.principal))
     async with gateway:
         reservation = gateway.reserve(
@@ -154,7 +154,7 @@ class UpstreamError(Exception):
 
 async def test_observed_usage_is_captured_on_exception(market: Market) -> None:
     sizing = _sizing(market)
-    reservation = market.client.reserve(
+    reservation = market.client.holds.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
     )
 
@@ -169,7 +169,7 @@ async def test_observed_usage_is_captured_on_exception(market: Market) -> None:
 
 
 async def test_hold_without_observed_usage_is_released(market: Market) -> None:
-    reservation = market.client.reserve(
+    reservation = market.client.holds.reserve(
         market.payer_account, market.payee_account, 1_000, payee=market.payee
     )
     with pytest.raises(UpstreamError):
@@ -183,7 +183,7 @@ async def test_a_client_that_disconnects_is_charged_even_if_cancelled_twice(mark
     opened: asyncio.Future[Hold] = asyncio.get_running_loop().create_future()
 
     async def serve() -> None:
-        async with market.client.reserve(
+        async with market.client.holds.reserve(
             market.payer_account, market.payee_account, 1_000, payee=market.payee
         ) as hold:
             await hold.observe(70)
@@ -204,8 +204,8 @@ async def test_a_client_that_disconnects_is_charged_even_if_cancelled_twice(mark
 
 async def test_stream_uses_the_remaining_hold_if_extension_fails(market: Market) -> None:
     client, sizing = market.client, _sizing(market)
-    await client.transfer(market.payer_account, market.payee_account, 1_000_000 - 110)
-    async with client.reserve(
+    await client.payments.transfer(market.payer_account, market.payee_account, 1_000_000 - 110)
+    async with client.holds.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
     ) as hold:
         await hold.observe(95)  # the extension is rejected; 5 are left
@@ -216,11 +216,11 @@ async def test_stream_uses_the_remaining_hold_if_extension_fails(market: Market)
         assert isinstance(caught.value.__cause__, errors.InsufficientFunds | errors.FundsHeld)
         assert (caught.value.pinned, hold.observed, hold.is_cut) == (100, 100, True)
     assert (await _row(market, hold)).captured == 100
-    assert await client.balance(market.payer_account) == 10
+    assert await client.accounts.balance(market.payer_account) == 10
 
 
 async def test_no_stream_goes_beyond_its_ceiling(market: Market) -> None:
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account, market.payee_account, 120, sizing=_sizing(market), payee=market.payee
     ) as hold:
         await hold.observe(120)
@@ -231,8 +231,8 @@ async def test_no_stream_goes_beyond_its_ceiling(market: Market) -> None:
 
 async def test_initial_hold_shrinks_for_a_payer_with_low_funds(market: Market) -> None:
     client = market.client
-    await client.transfer(market.payer_account, market.payee_account, 1_000_000 - 60)
-    reservation = client.reserve(
+    await client.payments.transfer(market.payer_account, market.payee_account, 1_000_000 - 60)
+    reservation = client.holds.reserve(
         market.payer_account,
         market.payee_account,
         1_000,
@@ -241,7 +241,7 @@ async def test_initial_hold_shrinks_for_a_payer_with_low_funds(market: Market) -
     )
     async with reservation as hold:
         assert hold.maximum == 50
-        poor = client.reserve(
+        poor = client.holds.reserve(
             market.payer_account, market.payee_account, 99, sizing=WorstCase(), payee=market.payee
         )
         with pytest.raises(errors.InsufficientFunds):
@@ -249,7 +249,7 @@ async def test_initial_hold_shrinks_for_a_payer_with_low_funds(market: Market) -
 
 
 async def test_observe_requires_a_cumulative_amount_and_an_open_hold(market: Market) -> None:
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account, market.payee_account, 100, payee=market.payee
     ) as hold:
         await hold.observe(50)
@@ -262,7 +262,7 @@ async def test_observe_requires_a_cumulative_amount_and_an_open_hold(market: Mar
 
 
 async def test_long_stream_extends_its_holds_expiry(market: Market) -> None:
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account, market.payee_account, 100, expires_in_s=10, payee=market.payee
     ) as hold:
         for used in range(1, 8):
@@ -276,7 +276,7 @@ async def test_hold_expiry_is_raised_without_masking_another_exception(
     market: Market, failure: Exception | None
 ) -> None:
     async def serve() -> None:
-        async with market.client.reserve(
+        async with market.client.holds.reserve(
             market.payer_account, market.payee_account, 100, expires_in_s=10, payee=market.payee
         ) as hold:
             await hold.observe(1)
@@ -293,7 +293,7 @@ async def test_hold_expiry_is_raised_without_masking_another_exception(
 async def test_lost_extension_response_does_not_stop_the_stream(
     market: Market,
 ) -> None:
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account,
         market.payee_account,
         1_000,
@@ -318,7 +318,7 @@ async def test_payee_without_payer_key_requests_extensions_by_callback(market: M
 
     sizing = _sizing(market)
     async with market.new_client(market.payee) as payee:
-        async with payee.serve(pinned.id, 1_000, sizing=sizing, ask_payer=ask) as hold:
+        async with payee.holds.serve(pinned.id, 1_000, sizing=sizing, ask_payer=ask) as hold:
             for used in (80, 95, 150):
                 await hold.observe(used)
             assert (hold.maximum, asked) == (200, [50, 50])
@@ -327,19 +327,19 @@ async def test_payee_without_payer_key_requests_extensions_by_callback(market: M
         row = await _row(market, hold)
         assert (row.status, row.captured) == (HoldStatus.CAPTURED, 200)
         with pytest.raises(errors.InvalidArgument):
-            await payee.serve(pinned.id, 1_000, sizing=sizing, ask_payer=ask)
+            await payee.holds.serve(pinned.id, 1_000, sizing=sizing, ask_payer=ask)
         with pytest.raises(LookupError):
-            await payee.serve(HoldId(b"\x09" * 16), 1, sizing=sizing, ask_payer=ask)
+            await payee.holds.serve(HoldId(b"\x09" * 16), 1, sizing=sizing, ask_payer=ask)
 
 
 async def test_payer_without_payee_key_extends_but_does_not_capture(market: Market) -> None:
-    async with market.client.reserve(
+    async with market.client.holds.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=_sizing(market)
     ) as hold:
         await hold.observe(130)
     row = await _row(market, hold)
     assert (row.status, row.maximum, row.captured) == (HoldStatus.OPEN, 150, 0)
-    await market.client.capture(hold.id, 130, final=True, signer=market.payee)
+    await market.client.holds.capture(hold.id, 130, final=True, signer=market.payee)
 
 
 async def test_blocking_client_supports_observe(market: Market) -> None:
@@ -364,12 +364,12 @@ async def test_blocking_client_supports_observe(market: Market) -> None:
                 assert (hold.observed, hold.room, hold.is_cut) == (130, 20, False)
             pinned = payer.reserve(market.payer_account, market.payee_account, 10)
             sizing = _sizing(market)
-            served = payee.serve(pinned.id, 99, sizing=sizing, ask_payer=ask)
+            served = payee.holds.serve(pinned.id, 99, sizing=sizing, ask_payer=ask)
             with pytest.raises(UpstreamError), served:
                 fail_after(served, 30)
             return hold.id, served.id
 
-    rows = await market.client.get_holds(await asyncio.to_thread(work))
+    rows = await market.client.holds.get(await asyncio.to_thread(work))
     assert [row and row.captured for row in rows] == [130, 30]
 
 

@@ -46,10 +46,10 @@ class Desk:
             surroundings=market.surroundings,
         )
         async with operator:
-            coin = (await operator.create_unit("COIN", 2, payee.principal)).id
-        stock = (await client.open_account(coin, signer=payee)).id
-        await client.issue(coin, stock, 1_000, signer=payee)
-        return cls(market, stock, (await client.open_account(coin)).id)
+            coin = (await operator.units.create("COIN", 2, payee.principal)).id
+        stock = (await client.accounts.open(coin, signer=payee)).id
+        await client.units.issue(coin, stock, 1_000, signer=payee)
+        return cls(market, stock, (await client.accounts.open(coin)).id)
 
     def quote(self, cap: int = 100, taker: PrincipalId | None = None) -> ExchangeQuote:
         market = self.market
@@ -73,17 +73,17 @@ async def test_exchange_quote_is_usable_until_exhausted_or_expired(market: Marke
     quote.verify()
     assert (quote, len(quote.encode())) == (made, 256)
     assert quote.output_of(31) == 46
-    await client.exchange(market.payer_account, desk.wallet, 31, quote=quote)
-    assert await client.balance(desk.wallet) == 46
-    assert await client.balance(market.payee_account, signer=market.payee) == 31
+    await client.payments.exchange(market.payer_account, desk.wallet, 31, quote=quote)
+    assert await client.accounts.balance(desk.wallet) == 46
+    assert await client.accounts.balance(market.payee_account, signer=market.payee) == 31
     with pytest.raises(errors.QuoteRefused) as caught:
-        await client.exchange(market.payer_account, desk.wallet, 4, quote=quote)
+        await client.payments.exchange(market.payer_account, desk.wallet, 4, quote=quote)
     assert caught.value.code == "QUOTE_EXCEEDED"
     with pytest.raises(errors.InvalidArgument, match="rounds down to zero"):
         quote.output_of(0)
     market.cluster.clock.now_ns += 2 * LIFE_NS
     with pytest.raises(errors.QuoteRefused) as late:
-        await client.exchange(market.payer_account, desk.wallet, 2, quote=quote)
+        await client.payments.exchange(market.payer_account, desk.wallet, 2, quote=quote)
     assert late.value.code == "QUOTE_EXPIRED"
 
 
@@ -95,14 +95,14 @@ async def test_foreign_and_forged_quotes_are_rejected(market: Market) -> None:
     with pytest.raises(errors.InvalidQuote):
         forged.verify()
     with pytest.raises(errors.QuoteRefused) as caught:
-        await client.exchange(market.payer_account, desk.wallet, 2, quote=forged)
+        await client.payments.exchange(market.payer_account, desk.wallet, 2, quote=forged)
     assert caught.value.code == "BAD_QUOTE"
     strange = desk.quote(taker=market.payee.principal)
     with pytest.raises(errors.QuoteNotFound):
-        await client.exchange(market.payer_account, desk.wallet, 2, quote=strange)
+        await client.payments.exchange(market.payer_account, desk.wallet, 2, quote=strange)
     expensive = desk.quote(cap=10**6)
     with pytest.raises(errors.MakerCannotPay) as poor:
-        await client.exchange(market.payer_account, desk.wallet, 1_000, quote=expensive)
+        await client.payments.exchange(market.payer_account, desk.wallet, 1_000, quote=expensive)
     assert poor.value.retryable
 
 

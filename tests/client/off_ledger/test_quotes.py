@@ -14,8 +14,8 @@ from tallystick_ledger.records import NameKind, QuoteLine, ServedUsage
 
 async def _quote(market: Market, cap: int = 100) -> tuple[Quote, NameId, NameId]:
     client, payee = market.client, market.payee
-    model = (await client.register_name(NameKind.MODEL, "model", signer=payee)).id
-    meter = (await client.register_name(NameKind.METER, "input", signer=payee)).id
+    model = (await client.names.register(NameKind.MODEL, "model", signer=payee)).id
+    meter = (await client.names.register(NameKind.METER, "input", signer=payee)).id
     quote = make_quote(
         payee,
         client.ledger_id,
@@ -37,22 +37,24 @@ async def test_a_quote_prices_holds_and_usage(market: Market) -> None:
     client, accounts = market.client, (market.payer_account, market.payee_account)
     usage = ServedUsage(lines=((meter, 10),))
     terms = quote.terms(model)
-    async with client.reserve(*accounts, 60, payee=market.payee, terms=terms, quote=quote) as hold:
+    async with client.holds.reserve(
+        *accounts, 60, payee=market.payee, terms=terms, quote=quote
+    ) as hold:
         capture = partial(client.holds.capture_usage, hold.id, "input=1", signer=market.payee)
         with pytest.raises(LookupError, match="by a quote"):
             await capture()
         assert (await capture(quote=quote)).amount == 2
         await hold.capture(quote.price(model, usage), usage=usage, final=True)
-    await client.meter(*accounts, 15, model=model, usage=usage, quote=quote)
-    assert await client.balance(market.payee_account, signer=market.payee) == 30
+    await client.payments.meter(*accounts, 15, model=model, usage=usage, quote=quote)
+    assert await client.accounts.balance(market.payee_account, signer=market.payee) == 30
     with pytest.raises(errors.QuoteRefused) as caught:
-        await client.reserve(*accounts, 26, terms=terms, quote=quote)
+        await client.holds.reserve(*accounts, 26, terms=terms, quote=quote)
     assert caught.value.code == "QUOTE_EXCEEDED"
     with pytest.raises(errors.PriceRefused):
-        await client.meter(*accounts, 16, model=model, usage=usage, quote=quote)
+        await client.payments.meter(*accounts, 16, model=model, usage=usage, quote=quote)
     market.cluster.clock.now_ns += 2 * 10**12
     with pytest.raises(errors.QuoteRefused) as late:
-        await client.meter(*accounts, 15, model=model, usage=usage, quote=quote)
+        await client.payments.meter(*accounts, 15, model=model, usage=usage, quote=quote)
     assert late.value.code == "QUOTE_EXPIRED"
 
 
@@ -60,7 +62,9 @@ async def test_stream_under_a_quote_is_priced_without_ledger_reads(market: Marke
     quote, model, _ = await _quote(market)
     client, accounts = market.client, (market.payer_account, market.payee_account)
     terms = quote.terms(model)
-    async with client.reserve(*accounts, 60, payee=market.payee, terms=terms, quote=quote) as hold:
+    async with client.holds.reserve(
+        *accounts, 60, payee=market.payee, terms=terms, quote=quote
+    ) as hold:
         await hold.observe_usage("input=10")
         reads = [node.reads for node in market.cluster.nodes]
         await hold.observe_usage("input=11")  # 16.5
@@ -69,8 +73,8 @@ async def test_stream_under_a_quote_is_priced_without_ledger_reads(market: Marke
         with pytest.raises(errors.HoldExhausted):
             await hold.observe_usage("input=41")
         assert [node.reads for node in market.cluster.nodes] == reads
-    assert await client.balance(market.payee_account, signer=market.payee) == 17
-    known = await client.reserve(*accounts, 40, payee=market.payee, terms=terms)
+    assert await client.accounts.balance(market.payee_account, signer=market.payee) == 17
+    known = await client.holds.reserve(*accounts, 40, payee=market.payee, terms=terms)
     with pytest.raises(errors.InvalidArgument, match=r"reserve\(quote="):
         await known.observe_usage("input=10")
 
@@ -85,10 +89,10 @@ async def test_foreign_and_forged_quotes_are_rejected(market: Market) -> None:
         forged.verify()
     accounts = (market.payer_account, market.payee_account)
     with pytest.raises(errors.QuoteRefused) as caught:
-        await client.meter(*accounts, 15, model=model, usage=usage, quote=forged)
+        await client.payments.meter(*accounts, 15, model=model, usage=usage, quote=forged)
     assert caught.value.code == "BAD_QUOTE"
     with pytest.raises(errors.QuoteNotFound):
-        await client.meter(
+        await client.payments.meter(
             *accounts[::-1], 15, model=model, usage=usage, quote=quote, signer=market.payee
         )
     endless = make_quote(
@@ -101,7 +105,7 @@ async def test_foreign_and_forged_quotes_are_rejected(market: Market) -> None:
         not_after_ns=TimestampNs(2**64 - 1),
     )
     with pytest.raises(errors.HoldRefused) as too_late:
-        await client.meter(*accounts, 15, model=model, usage=usage, quote=endless)
+        await client.payments.meter(*accounts, 15, model=model, usage=usage, quote=endless)
     assert too_late.value.code == "EXPIRY_INVALID"
     with pytest.raises(errors.InvalidArgument):
         quote.price(meter, usage)

@@ -28,7 +28,7 @@ class Shop:
             (NameKind.REGION, "eu"),
             *((NameKind.PROVIDER, text) for text in sold_as),
         ]
-        return cls(market, await market.client.ensure_names(wanted, signer=market.payee))
+        return cls(market, await market.client.names.ensure(wanted, signer=market.payee))
 
     def name(self, kind: NameKind, text: str) -> NameId:
         return self._names[kind, text]
@@ -56,7 +56,7 @@ class Shop:
 
     async def publish(self, lines: Sequence[Price], *, supersedes: CardId = NO_CARD) -> CardId:
         market = self.market
-        made = await market.client.publish_card(
+        made = await market.client.cards.publish(
             market.unit,
             lines,
             length_meters=[self.name(NameKind.METER, "input")],

@@ -84,7 +84,7 @@ def test_voucher_with_invalid_values_cannot_be_created() -> None:
 
 
 async def _open(market: Market, deposit: int = 1_000) -> Channel:
-    return await market.client.open_channel(
+    return await market.client.channels.open(
         market.payer_account,
         market.payee_account,
         deposit,
@@ -94,13 +94,13 @@ async def _open(market: Market, deposit: int = 1_000) -> Channel:
 
 
 async def _paid(market: Market) -> int:
-    return await market.client.balance(market.payee_account, signer=market.payee)
+    return await market.client.accounts.balance(market.payee_account, signer=market.payee)
 
 
 async def test_channel_id_is_derivable_after_an_unknown_outcome(market: Market) -> None:
-    await market.client.add_key(KEY, Scope.CHANNEL)
+    await market.client.keys.add(KEY, Scope.CHANNEL)
     for key, add_key in ((SigningKey(b"\x44" * 32), True), (KEY, False)):
-        channel = await market.client.open_channel(
+        channel = await market.client.channels.open(
             market.payer_account, market.payee_account, 10, key, add_key=add_key
         )
         unknown = errors.OutcomeUnknown(
@@ -111,25 +111,27 @@ async def test_channel_id_is_derivable_after_an_unknown_outcome(market: Market) 
 
 async def test_redeeming_the_last_voucher_pays_the_cumulative_amount(market: Market) -> None:
     channel = await _open(market)
-    before = await market.client.balance(market.payer_account)
+    before = await market.client.accounts.balance(market.payer_account)
     vouchers = [channel.voucher(sum_so_far) for sum_so_far in (100, 250, 400)]
     for voucher in vouchers:
         voucher.verify(channel.key.public_key)
-    await market.client.redeem(vouchers[2], signer=market.payee)
+    await market.client.channels.redeem(vouchers[2], signer=market.payee)
     assert await _paid(market) == 400
-    await market.client.redeem(vouchers[2], signer=market.payee)  # redeeming again pays nothing
-    (row,) = await market.client.get_channels([channel.id], signer=market.payee)
+    await market.client.channels.redeem(
+        vouchers[2], signer=market.payee
+    )  # redeeming again pays nothing
+    (row,) = await market.client.channels.get([channel.id], signer=market.payee)
     assert row is not None
     assert (row.key, row.payee_account) == (channel.key.public_key, market.payee_account)
     assert (row.paid, row.highest, row.rest) == (400, 400, 600)
     assert await _paid(market) == 400
     with pytest.raises(errors.VoucherLowered):
-        await market.client.redeem(vouchers[1], signer=market.payee)
-    assert await market.client.balance(market.payer_account) == before
-    await market.client.close_channel(channel.id, signer=market.payee)
-    assert await market.client.balance(market.payer_account) == before + 600
+        await market.client.channels.redeem(vouchers[1], signer=market.payee)
+    assert await market.client.accounts.balance(market.payer_account) == before
+    await market.client.channels.close(channel.id, signer=market.payee)
+    assert await market.client.accounts.balance(market.payer_account) == before + 600
     with pytest.raises(errors.ChannelEnded):
-        await market.client.redeem(channel.voucher(500), signer=market.payee)
+        await market.client.channels.redeem(channel.voucher(500), signer=market.payee)
 
 
 async def test_voucher_above_the_deposit_pays_the_rest_after_a_top_up(
@@ -137,32 +139,32 @@ async def test_voucher_above_the_deposit_pays_the_rest_after_a_top_up(
 ) -> None:
     channel = await _open(market, 300)
     voucher = channel.voucher(450)
-    await market.client.redeem(voucher, signer=market.payee)
+    await market.client.channels.redeem(voucher, signer=market.payee)
     assert await _paid(market) == 300
     with pytest.raises(errors.ChannelExhausted) as caught:
-        await market.client.redeem(channel.voucher(460), signer=market.payee)
+        await market.client.channels.redeem(channel.voucher(460), signer=market.payee)
     assert caught.value.retryable
-    await market.client.top_up(channel.id, 100)
-    await market.client.redeem(voucher, signer=market.payee)
+    await market.client.channels.top_up(channel.id, 100)
+    await market.client.channels.redeem(voucher, signer=market.payee)
     assert await _paid(market) == 400
 
 
 async def test_payer_closes_channel_after_a_notice_period(market: Market) -> None:
-    channel = await market.client.open_channel(
+    channel = await market.client.channels.open(
         market.payer_account, market.payee_account, 100, KEY, add_key=True, challenge_s=10
     )
-    await market.client.close_channel(channel.id)
+    await market.client.channels.close(channel.id)
     with pytest.raises(errors.ChannelClosing):
-        await market.client.close_channel(channel.id)
+        await market.client.channels.close(channel.id)
     with pytest.raises(errors.ChannelClosing):
-        await market.client.top_up(channel.id, 1)
-    await market.client.redeem(channel.voucher(30), signer=market.payee)
-    before = await market.client.balance(market.payer_account)
+        await market.client.channels.top_up(channel.id, 1)
+    await market.client.channels.redeem(channel.voucher(30), signer=market.payee)
+    before = await market.client.accounts.balance(market.payer_account)
     market.cluster.clock.advance_s(11)
     with pytest.raises(errors.ChannelEnded):
-        await market.client.redeem(channel.voucher(40), signer=market.payee)
+        await market.client.channels.redeem(channel.voucher(40), signer=market.payee)
     assert await _paid(market) == 30
-    assert await market.client.balance(market.payer_account) == before + 70
+    assert await market.client.accounts.balance(market.payer_account) == before + 70
 
 
 async def test_channel_rejections_raise_typed_errors(market: Market) -> None:
@@ -170,42 +172,42 @@ async def test_channel_rejections_raise_typed_errors(market: Market) -> None:
     client, stranger = market.client, SigningKey(b"\x43" * 32)
     forged = Voucher.sign(stranger, client.ledger_id, channel.id, 10)
     with pytest.raises(errors.BadVoucher):
-        await client.redeem(forged, signer=market.payee)
+        await client.channels.redeem(forged, signer=market.payee)
     with pytest.raises(errors.WrongSide) as caught:
-        await client.redeem(channel.voucher(10))
+        await client.channels.redeem(channel.voucher(10))
     assert isinstance(caught.value, errors.ChannelRefused)
     with pytest.raises(errors.WrongSide):
-        await client.top_up(channel.id, 1, signer=market.payee)
+        await client.channels.top_up(channel.id, 1, signer=market.payee)
     with pytest.raises(errors.ChannelNotFound):
-        await client.top_up(ChannelId(b"\x01" * 16), 1)
+        await client.channels.top_up(ChannelId(b"\x01" * 16), 1)
     with pytest.raises(errors.InvalidArgument):
-        await client.redeem(_voucher(), signer=market.payee)  # for another ledger
+        await client.channels.redeem(_voucher(), signer=market.payee)  # for another ledger
     with pytest.raises(errors.AlreadyExists):
-        await client.open_channel(
+        await client.channels.open(
             market.payer_account, market.payee_account, 1, channel.key, add_key=True
         )
     with pytest.raises(errors.KeyNotFound):
-        await client.open_channel(market.payer_account, market.payee_account, 1, stranger)
+        await client.channels.open(market.payer_account, market.payee_account, 1, stranger)
     assert await _paid(market) == 0
 
 
 async def test_registered_key_can_be_reused_for_several_channels(market: Market) -> None:
-    await market.client.add_key(KEY, Scope.CHANNEL)
+    await market.client.keys.add(KEY, Scope.CHANNEL)
     first, second = [
-        await market.client.open_channel(market.payer_account, market.payee_account, 50, KEY)
+        await market.client.channels.open(market.payer_account, market.payee_account, 50, KEY)
         for _ in range(2)
     ]
     assert first.id != second.id
     moved = replace(first.voucher(10), channel=second.id)
     with pytest.raises(errors.BadVoucher):
-        await market.client.redeem(moved, signer=market.payee)
+        await market.client.channels.redeem(moved, signer=market.payee)
 
 
 async def test_redeem_many_uses_the_last_voucher_of_each_channel(market: Market) -> None:
     channels = [await _open(market, 100) for _ in range(3)]
     vouchers = [channel.voucher(amount) for amount in (10, 90, 40) for channel in channels]
     lost = replace(channels[0].voucher(5), channel=ChannelId(b"\x01" * 16))
-    redeemed = await market.client.redeem_many([*vouchers, lost], signer=market.payee)
+    redeemed = await market.client.channels.redeem_many([*vouchers, lost], signer=market.payee)
     assert [(each.voucher.channel, each.ok) for each in redeemed] == [
         *((channel.id, True) for channel in channels),
         (lost.channel, False),
@@ -214,7 +216,7 @@ async def test_redeem_many_uses_the_last_voucher_of_each_channel(market: Market)
     assert redeemed[0].error is None
     assert isinstance(redeemed[3].error, errors.ChannelNotFound)
     assert await _paid(market) == 270
-    assert await market.client.redeem_many([], signer=market.payee) == []
+    assert await market.client.channels.redeem_many([], signer=market.payee) == []
 
 
 async def test_redeem_many_splits_vouchers_across_envelopes(market: Market) -> None:
@@ -230,7 +232,7 @@ async def test_redeem_many_splits_vouchers_across_envelopes(market: Market) -> N
         )
         for number in range(1, 8_193)
     ]
-    redeemed = await market.client.redeem_many(vouchers, signer=market.payee)
+    redeemed = await market.client.channels.redeem_many(vouchers, signer=market.payee)
     assert [each.voucher for each in redeemed] == vouchers
     assert [each.receipt.record_count for each in redeemed[::8_191]] == [8_190, 2]
     assert [each.index for each in redeemed[8_189:]] == [8_189, 0, 1]

@@ -20,10 +20,10 @@ async def test_disputes_are_listed_to_both_sides_in_pages(
     client, payee = market.client, market.payee
     cited = []
     for _ in range(5):
-        paid = await client.transfer(market.payer_account, market.payee_account, 10)
-        await client.dispute(paid.sequence, 4)
+        paid = await client.payments.transfer(market.payer_account, market.payee_account, 10)
+        await client.disputes.open(paid.sequence, 4)
         cited.append(paid.sequence)
-    await client.answer_dispute(cited[1], 3, signer=payee)
+    await client.disputes.answer(cited[1], 3, signer=payee)
     rows = await client.disputes()
     assert [row.cited for row in rows] == cited
     assert await client.disputes(signer=payee) == rows

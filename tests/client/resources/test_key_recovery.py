@@ -12,50 +12,50 @@ VAULT, HEIR, OTHER = (SigningKey(bytes((number,)) * 32) for number in (0x71, 0x7
 
 async def _vault(market: Market) -> Signer:
     """Adds a RECOVERY key for the payer."""
-    await market.client.add_key(VAULT, Scope.RECOVERY)
+    await market.client.keys.add(VAULT, Scope.RECOVERY)
     return Signer(VAULT, market.payer.principal)
 
 
 async def test_key_recovery_is_announced_and_vetoed(market: Market) -> None:
     client, vault = market.client, await _vault(market)
-    assert await client.pending_recovery() is None
-    receipt = await client.recover(HEIR, signer=vault)
-    row = await client.pending_recovery()
+    assert await client.keys.pending_recovery() is None
+    receipt = await client.keys.recover(HEIR, signer=vault)
+    row = await client.keys.pending_recovery()
     assert row is not None
     assert (row.principal, row.key) == (market.payer.principal, HEIR.public_key)
     assert (row.recovery_key, row.begun_at) == (VAULT.public_key, receipt.sequence)
     assert row.due_ns == receipt.timestamp_ns + MIN_RECOVERY_NS
     with pytest.raises(errors.RecoveryRefused) as caught:
-        await client.recover(OTHER, signer=vault)
+        await client.keys.recover(OTHER, signer=vault)
     assert caught.value.code == "RECOVERY_PENDING"
     with pytest.raises(errors.RecoveryRefused):
-        await client.revoke_key(VAULT.public_key)
+        await client.keys.revoke(VAULT.public_key)
     with pytest.raises(errors.RecoveryRefused) as caught:
-        await client.veto(OTHER.public_key)
+        await client.keys.veto(OTHER.public_key)
     assert caught.value.code == "RECOVERY_NOT_FOUND"
-    await client.veto(row.key)
-    assert await client.pending_recovery() is None
+    await client.keys.veto(row.key)
+    assert await client.keys.pending_recovery() is None
     with pytest.raises(errors.KeyRefused):
-        await client.recover(HEIR, signer=vault)
+        await client.keys.recover(HEIR, signer=vault)
 
 
 async def test_invalid_key_recovery_announcement_is_rejected(market: Market) -> None:
     client, vault = market.client, await _vault(market)
     with pytest.raises(errors.AlreadyExists):
-        await client.recover(VAULT, signer=vault)
+        await client.keys.recover(VAULT, signer=vault)
     for delay_ns in (MIN_RECOVERY_NS - 1, MAX_RECOVERY_NS + 1):
         with pytest.raises(errors.InvalidArgument):
-            await client.recover(HEIR, delay_ns=delay_ns, signer=vault)
+            await client.keys.recover(HEIR, delay_ns=delay_ns, signer=vault)
     with pytest.raises(errors.KeyRefused):
-        await client.recover(HEIR)
+        await client.keys.recover(HEIR)
     with pytest.raises(errors.KeyRefused):
-        await client.rotate_key(HEIR, signer=vault)
+        await client.keys.rotate(HEIR, signer=vault)
 
 
 async def test_pending_key_recovery_is_hidden_from_other_principals(market: Market) -> None:
     client, vault = market.client, await _vault(market)
-    await client.recover(HEIR, signer=vault)
+    await client.keys.recover(HEIR, signer=vault)
     stranger = market.payee
-    assert await client.pending_recovery(market.payer.principal, signer=stranger) is None
+    assert await client.keys.pending_recovery(market.payer.principal, signer=stranger) is None
     with pytest.raises(errors.AccessDenied):
-        await client.pending_recovery(signer=vault)
+        await client.keys.pending_recovery(signer=vault)

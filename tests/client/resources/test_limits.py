@@ -20,20 +20,20 @@ async def _agents(market: Market) -> tuple[Signer, Signer]:
     """Adds an agent's key, and a sub-key for its tool."""
     signers = []
     for key in (AGENT, TOOL):
-        await market.client.add_key(key, Scope.SPEND)
+        await market.client.keys.add(key, Scope.SPEND)
         signers.append(Signer(key, market.payer.principal))
-    await market.client.delegate(TOOL.public_key, AGENT.public_key)
+    await market.client.keys.delegate(TOOL.public_key, AGENT.public_key)
     return signers[0], signers[1]
 
 
 async def test_limit_exceeded_error_identifies_the_limit(market: Market) -> None:
     client, unit = market.client, market.unit
     _, tool = await _agents(market)
-    await client.set_limit(LimitOf.key(AGENT.public_key), unit, 100)
+    await client.limits.set(LimitOf.key(AGENT.public_key), unit, 100)
     accounts = (market.payer_account, market.payee_account)
-    await client.transfer(*accounts, 60, signer=tool)
+    await client.payments.transfer(*accounts, 60, signer=tool)
     with pytest.raises(errors.LimitExceeded) as caught:
-        await client.transfer(*accounts, 41, signer=tool)
+        await client.payments.transfer(*accounts, 41, signer=tool)
     error = caught.value
     assert (error.scope, error.window, error.above) == (LimitTarget.KEY, LimitWindow.DAY, 1)
     (row,) = await client.limits()
@@ -43,26 +43,26 @@ async def test_limit_exceeded_error_identifies_the_limit(market: Market) -> None
     assert error.resets_in_s > 0
     assert error.message.startswith("The daily limit of a parent key would be exceeded.")
     assert re.search(r"It resets at 20\d\d-\d\d-\d\d 00:00 UTC\.$", error.message)
-    await client.end_limit(LimitOf.key(AGENT.public_key), unit)
+    await client.limits.end(LimitOf.key(AGENT.public_key), unit)
     assert await client.limits() == []
-    await client.transfer(*accounts, 41, signer=tool)
+    await client.payments.transfer(*accounts, 41, signer=tool)
 
 
 async def test_limits_apply_to_accounts_principals_and_payees(market: Market) -> None:
     client, unit = market.client, market.unit
     total = LimitWindow.TOTAL
-    await client.set_limit(LimitOf.account(market.payer_account), unit, 70, total)
-    await client.set_limit(LimitOf.principal(market.payer.principal), unit, 80, total)
+    await client.limits.set(LimitOf.account(market.payer_account), unit, 70, total)
+    await client.limits.set(LimitOf.principal(market.payer.principal), unit, 80, total)
     pair = LimitOf.payee(market.payer_account, market.payee_account)
-    await client.set_limit(pair, unit, 50, LimitWindow.HELD)
+    await client.limits.set(pair, unit, 50, LimitWindow.HELD)
     with pytest.raises(errors.LimitExceeded) as caught:
-        await client.reserve(market.payer_account, market.payee_account, 51)
+        await client.holds.reserve(market.payer_account, market.payee_account, 51)
     assert (caught.value.scope, caught.value.resets_at_ns) == (LimitTarget.PAYEE, None)
     assert "Close open holds" in str(caught.value)
-    hold = await client.reserve(market.payer_account, market.payee_account, 50)
+    hold = await client.holds.reserve(market.payer_account, market.payee_account, 50)
     await hold.release(signer=market.payee)
     with pytest.raises(errors.LimitExceeded) as caught:
-        await client.transfer(market.payer_account, market.payee_account, 71)
+        await client.payments.transfer(market.payer_account, market.payee_account, 71)
     assert caught.value.scope is LimitTarget.ACCOUNT
     assert "reset" not in str(caught.value)
     assert len(await client.limits(market.payer.principal)) == 3
@@ -73,26 +73,28 @@ async def test_spend_key_cannot_widen_limits(market: Market) -> None:
     client, unit = market.client, market.unit
     agent, _ = await _agents(market)
     of = LimitOf.key(TOOL.public_key)
-    await client.set_limit(of, unit, 50, signer=agent)
-    await client.set_limit(of, unit, 40, signer=agent)
+    await client.limits.set(of, unit, 50, signer=agent)
+    await client.limits.set(of, unit, 40, signer=agent)
     with pytest.raises(errors.LimitWidened):
-        await client.set_limit(of, unit, 41, signer=agent)
+        await client.limits.set(of, unit, 41, signer=agent)
     with pytest.raises(errors.LimitWidened):
-        await client.end_limit(of, unit, signer=agent)
+        await client.limits.end(of, unit, signer=agent)
     with pytest.raises(errors.DelegationInvalid):
-        await client.delegate(AGENT.public_key, TOOL.public_key)
+        await client.keys.delegate(AGENT.public_key, TOOL.public_key)
 
 
 async def test_kill_revokes_a_key_and_its_descendants(market: Market) -> None:
     client = market.client
     agent, tool = await _agents(market)
-    await client.kill(AGENT.public_key)
+    await client.keys.kill(AGENT.public_key)
     for signer in (agent, tool):
         with pytest.raises(errors.KeyRefused) as caught:
-            await client.transfer(market.payer_account, market.payee_account, 1, signer=signer)
+            await client.payments.transfer(
+                market.payer_account, market.payee_account, 1, signer=signer
+            )
         assert caught.value.code == "KEY_REVOKED"
     with pytest.raises(errors.KeyRefused):
-        await client.kill(AGENT.public_key)
+        await client.keys.kill(AGENT.public_key)
 
 
 async def test_zones_are_published_read_and_used(market: Market) -> None:
@@ -103,15 +105,15 @@ async def test_zones_are_published_read_and_used(market: Market) -> None:
     assert table.spans() == ((table.from_ns, table.horizon_ns, 28_800),)
     of = LimitOf.account(market.payer_account)
     with pytest.raises(errors.ZoneRefused):
-        await client.set_limit(of, unit, 9, zone="Asia/Shanghai")
+        await client.limits.set(of, unit, 9, zone="Asia/Shanghai")
     with pytest.raises(errors.ZoneRefused):
-        await client.publish_zone("Asia/Shanghai", 2, table, signer=operator)
-    await client.publish_zone("Asia/Shanghai", 1, table, signer=operator)
+        await client.zones.publish("Asia/Shanghai", 2, table, signer=operator)
+    await client.zones.publish("Asia/Shanghai", 1, table, signer=operator)
     row, none = await client.zones(["Asia/Shanghai", "Europe/Berlin"])
     assert none is None
     assert row is not None
     assert (row.version, row.table) == (1, table)
-    await client.set_limit(of, unit, 9, LimitWindow.MONTH, zone="Asia/Shanghai")
+    await client.limits.set(of, unit, 9, LimitWindow.MONTH, zone="Asia/Shanghai")
     (limit,) = await client.limits()
     assert (limit.ends_at_ns // SECOND_NS + 28_800) % 86_400 == 0
 

@@ -25,7 +25,7 @@ async def test_names_are_listed_by_kind_and_prefix_and_registered_once(market: M
     assert texts == ["cache_read", "input", "output"]
     (only,) = await client.names(NameKind.MODEL, "m-s")
     assert (only.text, only.owner, only.kind) == ("m-small", market.payee.principal, NameKind.MODEL)
-    assert await client.get_names([only.id, NameId(b"\x01" * 16)]) == {only.id: only}
+    assert await client.names.get([only.id, NameId(b"\x01" * 16)]) == {only.id: only}
     assert await client.names(NameKind.LABEL) == []
     with pytest.raises(errors.InvalidArgument, match="is 300 bytes"):
         await client.names(NameKind.MODEL, "x" * 300)
@@ -34,25 +34,25 @@ async def test_names_are_listed_by_kind_and_prefix_and_registered_once(market: M
 async def test_ensure_names_reuses_names_of_the_given_principals(market: Market) -> None:
     shop = await Shop.open(market)
     client, wanted = market.client, [(NameKind.METER, "input"), (NameKind.METER, "own")]
-    found = await client.ensure_names(wanted, of=[market.payee.principal])
+    found = await client.names.ensure(wanted, of=[market.payee.principal])
     assert found[NameKind.METER, "input"] == shop.name(NameKind.METER, "input")
     (own,) = await client.names(NameKind.METER, "own")
     assert own.owner == market.payer.principal
-    alone = await client.ensure_names(wanted[:1])
+    alone = await client.names.ensure(wanted[:1])
     assert alone[NameKind.METER, "input"] != shop.name(NameKind.METER, "input")
 
 
 async def test_ensure_names_handles_large_batches(market: Market) -> None:
     wanted = [(NameKind.LABEL, f"label {number:03}") for number in range(40)]
-    first = await market.client.ensure_names(wanted)
-    assert await market.client.ensure_names(wanted) == first
+    first = await market.client.names.ensure(wanted)
+    assert await market.client.names.ensure(wanted) == first
     assert len(await market.client.names(NameKind.LABEL, "label 01")) == 10
 
 
 async def test_card_is_read_back_with_resolved_names(market: Market) -> None:
     shop = await Shop.open(market)
     card = await small_card(shop)
-    listed = await market.client.card(card)
+    listed = await market.client.cards.read(card)
     assert listed is not None
     assert (listed.provider, listed.row.line_count, len(listed.lines)) == ("payee.example", 5, 5)
     assert [listed.text(line.tier) for line in listed.lines] == ["*", "*", "batch", "*", "*"]
@@ -60,7 +60,7 @@ async def test_card_is_read_back_with_resolved_names(market: Market) -> None:
     model = shop.name(NameKind.MODEL, "m-large")
     assert await market.client.cards(model=model) == []
     assert await market.client.cards(owner=market.payer.principal) == []
-    assert await market.client.card(CardId(b"\x01" * 16)) is None
+    assert await market.client.cards.read(CardId(b"\x01" * 16)) is None
 
 
 async def test_draft_cards_are_visible_only_to_their_owner(market: Market) -> None:
@@ -73,7 +73,7 @@ async def test_draft_cards_are_visible_only_to_their_owner(market: Market) -> No
 
 
 async def _listed(market: Market, card: CardId) -> ListedCard:
-    listed = await market.client.card(card)
+    listed = await market.client.cards.read(card)
     assert listed is not None
     return listed
 
@@ -118,13 +118,13 @@ async def test_string_argument_is_treated_as_a_one_item_list(market: Market) -> 
     listed = await _listed(market, await small_card(shop))
     assert listed.terms("m-small", tiers="batch") == listed.terms("m-small", tiers=["batch"])
     for wanted in ({"models": "m-small"}, {"providers": market.payee.principal}):
-        found = await market.client.market("input=1", **wanted)
+        found = await market.client.cards.compare("input=1", **wanted)
         assert [offer.model_text for offer in found.offers] == ["m-small"]
 
 
 async def test_duplicate_meter_names_make_the_price_ambiguous(market: Market) -> None:
     shop = await Shop.open(market)
-    other = await market.client.register_name(NameKind.METER, "output")
+    other = await market.client.names.register(NameKind.METER, "output")
     expensive = Price(NO_CARD, shop.name(NameKind.MODEL, "m-small"), other.id, 90_000_000)
     listed = await _listed(
         market, await shop.publish([shop.line("m-small", "output", 1_000_000), expensive])
@@ -140,24 +140,24 @@ async def test_offers_are_compared_by_the_price_of_a_usage(market: Market) -> No
     both = [("input", 1_000_000), ("output", 2_000_000)]
     cheap = await shop.publish([shop.line("m-large", meter, price) for meter, price in both])
     client, usage = market.client, "input=100,output=100"
-    listing = await client.market(usage)
+    listing = await client.cards.compare(usage)
     assert [(offer.model_text, offer.amount) for offer in listing.offers] == [
         ("m-large", 300),
         ("m-small", 1_000),
     ]
     assert listing.cheapest().card.row.card == cheap
     assert listing.cheapest().terms().card == cheap
-    holes = await client.market("input=1,cache_read=1", models=["m-small"])
+    holes = await client.cards.compare("input=1,cache_read=1", models=["m-small"])
     (offer,) = holes.offers
     assert offer.amount is None
     assert offer.why == "cache_read: " + UnpricedReason.NO_LINE.value
     with pytest.raises(errors.InvalidArgument):
         holes.cheapest()
-    assert len((await client.market(usage, providers=["payee.example"])).offers) == 2
-    assert len((await client.market(usage, providers=[market.payee.principal])).offers) == 2
-    assert (await client.market(usage, providers=["nobody"])).offers == ()
-    assert (await client.market(usage, models=["m-none"])).offers == ()
-    assert [offer.amount for offer in (await client.market()).offers] == [None, None]
+    assert len((await client.cards.compare(usage, providers=["payee.example"])).offers) == 2
+    assert len((await client.cards.compare(usage, providers=[market.payee.principal])).offers) == 2
+    assert (await client.cards.compare(usage, providers=["nobody"])).offers == ()
+    assert (await client.cards.compare(usage, models=["m-none"])).offers == ()
+    assert [offer.amount for offer in (await client.cards.compare()).offers] == [None, None]
 
 
 async def test_deadline_is_passed_to_every_read_request(
@@ -175,11 +175,11 @@ async def test_deadline_is_passed_to_every_read_request(
     monkeypatch.setattr(reader, "ask", ask)
     for count in (1, 100):  # requested one by one, and all at once
         models = [*(f"m-{number}" for number in range(count)), "m-small"]
-        await market.client.market(models=models, providers=["payee.example"], deadline_s=7)
-        await market.client.ensure_names(
+        await market.client.cards.compare(models=models, providers=["payee.example"], deadline_s=7)
+        await market.client.names.ensure(
             [(NameKind.MODEL, "m-small")] * count, signer=market.payee, deadline_s=7
         )
-    await market.client.card(card, deadline_s=7)
+    await market.client.cards.read(card, deadline_s=7)
     assert len(given) > 10
     assert set(given) == {7}
 
@@ -189,13 +189,13 @@ async def test_market_omits_superseded_cards_and_does_not_price_future_ones(mark
     first = await shop.publish([shop.line("m-small", "input", 1_000_000)])
     begun_ns = TimestampNs(market.cluster.clock.now_ns)
     second = await shop.publish([shop.line("m-small", "input", 2_000_000)], supersedes=first)
-    before = await market.client.market("input=10", at_ns=begun_ns)
+    before = await market.client.cards.compare("input=10", at_ns=begun_ns)
     assert [(offer.card.row.card, offer.amount) for offer in before.offers] == [
         (first, 10),
         (second, None),
     ]
     assert before.offers[1].why.endswith(UnpricedReason.NOT_IN_FORCE.value)
-    after = await market.client.market("input=10")
+    after = await market.client.cards.compare("input=10")
     assert [(offer.card.row.card, offer.amount) for offer in after.offers] == [(second, 20)]
 
 
@@ -203,30 +203,30 @@ async def test_usage_is_billed_at_the_holds_rate_card(market: Market) -> None:
     shop = await Shop.open(market)
     await small_card(shop)
     client = market.client
-    offer = (await client.market("input=1000,output=100", tier="batch")).cheapest()
+    offer = (await client.cards.compare("input=1000,output=100", tier="batch")).cheapest()
     terms = offer.terms(overrun=Overrun.CAP)
     accounts = (market.payer_account, market.payee_account)
-    hold = await client.reserve(*accounts, 3_000, terms=terms)
-    (pinned,) = await client.get_terms([hold.id], signer=market.payee)
+    hold = await client.holds.reserve(*accounts, 3_000, terms=terms)
+    (pinned,) = await client.holds.get_terms([hold.id], signer=market.payee)
     assert pinned is not None
     assert (pinned.card, pinned.tiers) == (terms.card, terms.tiers)
-    first = await client.capture_usage(
+    first = await client.holds.capture_usage(
         hold.id, "input=1000,output=50", tier="batch", signer=market.payee
     )
     assert first.amount == 2_200
     with pytest.raises(errors.PriceRefused):  # no other tier was agreed
-        await client.capture_usage(hold.id, "input=1000,output=60", signer=market.payee)
+        await client.holds.capture_usage(hold.id, "input=1000,output=60", signer=market.payee)
     with pytest.raises(PriceError):
-        await client.capture_usage(hold.id, "input=1000,page=1", signer=market.payee)
-    last = await client.capture_usage(
+        await client.holds.capture_usage(hold.id, "input=1000,page=1", signer=market.payee)
+    last = await client.holds.capture_usage(
         hold.id, "input=1000,output=500", tier="batch", final=True, signer=market.payee
     )
     assert last.amount == 3_000
-    assert await client.balance(market.payee_account, signer=market.payee) == 3_000
-    flat = await client.reserve(*accounts, 5)
-    assert await client.get_terms([flat.id]) == [None]
+    assert await client.accounts.balance(market.payee_account, signer=market.payee) == 3_000
+    flat = await client.holds.reserve(*accounts, 5)
+    assert await client.holds.get_terms([flat.id]) == [None]
     with pytest.raises(LookupError):
-        await client.capture_usage(flat.id, "input=1", signer=market.payee)
+        await client.holds.capture_usage(flat.id, "input=1", signer=market.payee)
 
 
 def _many(shop: Shop, count: int) -> list[Price]:

@@ -61,26 +61,26 @@ def cut(text: str, *, at_ns: int = TIME_NS) -> Note:
 async def test_receipt_is_cosigned_by_all_nodes() -> None:
     tellers = [Teller(alone(raft_id), proof(raft_id)) for raft_id in (1, 2, 3)]
     async with asked(*tellers) as client:
-        found = await client.signed_receipt(MINE, RECEIPT.sequence)
+        found = await client.proofs.receipt(MINE, RECEIPT.sequence)
         assert found is not None
         assert found.verify(GENESIS).cosigners == {1, 2, 3}
         with pytest.raises(errors.ProtocolError, match="the receipt of a different record, 3"):
-            await client.signed_receipt(MINE, RECEIPT.sequence + 1)
+            await client.proofs.receipt(MINE, RECEIPT.sequence + 1)
 
 
 async def test_node_with_an_invalid_response_is_not_counted_as_cosigner() -> None:
     for useless in (Teller(None), Teller(BROKEN), Teller(alone(3, FORKED).text.encode())):
         async with asked(Teller(alone(1)), Teller(alone(2)), useless) as client:
-            signed = await client.signed_checkpoint(quorum=2)
+            signed = await client.proofs.checkpoint(quorum=2)
             assert check(signed, GENESIS).cosigners == {1, 2}
             with pytest.raises(errors.ConnectionFailed, match="2 of 3 nodes signed the log"):
-                await client.signed_checkpoint(deadline_s=2)
+                await client.proofs.checkpoint(deadline_s=2)
 
 
 async def test_conflicting_signed_checkpoints_raise_ledger_forked() -> None:
     async with asked(Teller(alone(1)), Teller(alone(2, FORKED)), Teller(alone(3))) as client:
         with pytest.raises(errors.LedgerForked) as caught:
-            await client.signed_checkpoint()
+            await client.proofs.checkpoint()
         one, other = (check(Note.parse(each), GENESIS) for each in caught.value.notes)
         assert one.checkpoint.size == other.checkpoint.size
         assert one.checkpoint.root != other.checkpoint.root
@@ -90,7 +90,7 @@ async def test_checkpoint_of_a_different_size_is_not_reported_as_a_fork() -> Non
     older = note((2, b"\x07" * 32), (3,))
     async with asked(Teller(alone(1)), Teller(alone(2)), Teller(older)) as client:
         with pytest.raises(errors.ConnectionFailed, match="a different tree size than requested"):
-            await client.signed_checkpoint(deadline_s=2)
+            await client.proofs.checkpoint(deadline_s=2)
 
 
 async def test_invalid_consistency_proof_is_not_reported_as_a_fork() -> None:
@@ -98,8 +98,8 @@ async def test_invalid_consistency_proof_is_not_reported_as_a_fork() -> None:
         with pytest.raises(
             errors.ProtocolError, match="invalid consistency proof for the earlier checkpoint"
         ):
-            await client.signed_checkpoint(since=note((2, b"\x07" * 32)))
-        same = await client.signed_checkpoint(since=alone(1))
+            await client.proofs.checkpoint(since=note((2, b"\x07" * 32)))
+        same = await client.proofs.checkpoint(since=alone(1))
         assert check(same, GENESIS).cosigners == {1, 2, 3}
 
 
@@ -157,7 +157,7 @@ async def test_signatures_of_unknown_signers_are_dropped() -> None:
     strangers = [NoteSignature(f"stranger-{number}", b"1234", bytes(4_000)) for number in range(20)]
     padded = alone(2).with_signatures(strangers)
     async with asked(Teller(padded), Teller(padded), Teller(alone(3))) as client:
-        signed = await client.signed_checkpoint(quorum=2)
+        signed = await client.proofs.checkpoint(quorum=2)
         assert Note.parse(signed.encode()) == signed
         assert {line.name for line in signed.signatures}.isdisjoint(line.name for line in strangers)
 
@@ -166,10 +166,10 @@ async def test_signatures_of_unknown_signers_are_dropped() -> None:
 async def test_unverifiable_receipt_raises_protocol_error(said: bytes) -> None:
     async with asked(Teller(alone(1), said)) as client:
         with pytest.raises(errors.ProtocolError, match="failed verification"):
-            await client.signed_receipt(MINE, RECEIPT.sequence)
+            await client.proofs.receipt(MINE, RECEIPT.sequence)
 
 
 async def test_proofs_require_the_genesis() -> None:
     async with AsyncClient(["127.0.0.1:1"], GENESIS.ledger_id, tls=None) as client:
         with pytest.raises(errors.ConfigurationError, match="but needs the genesis"):
-            await client.signed_checkpoint()
+            await client.proofs.checkpoint()

@@ -35,8 +35,8 @@ async def test_registered_rows_can_be_read_back(market: Market) -> None:
 
 async def test_row_is_found_by_sequence_number(market: Market) -> None:
     client = market.client
-    paid = await client.transfer(market.payer_account, market.payee_account, 10)
-    await client.refund(paid.sequence, 4, signer=market.payee)
+    paid = await client.payments.transfer(market.payer_account, market.payee_account, 10)
+    await client.payments.refund(paid.sequence, 4, signer=market.payee)
     (row,) = await client.rows.get(CorrectionRow, [paid.sequence])
     assert row is not None
     assert (row.amount, row.corrected) == (10, 4)

@@ -55,18 +55,18 @@ def test_every_id_parameter_accepts_a_string() -> None:
 
 async def test_ids_can_be_names_hex_or_bytes(market: Market, client: AsyncClient) -> None:
     payee = market.payee_account.hex().upper()
-    await client.transfer("payer.token", payee, 5)
-    await client.transfers(["payer.token"] * 2, [payee, market.payee_account], [1, 1])
-    assert await client.balance(payee, signer=market.payee) == 7
-    row = await client.get_account("payer.token")
+    await client.payments.transfer("payer.token", payee, 5)
+    await client.payments.transfer_many(["payer.token"] * 2, [payee, market.payee_account], [1, 1])
+    assert await client.accounts.balance(payee, signer=market.payee) == 7
+    row = await client.accounts.get("payer.token")
     assert row is not None
     assert row.unit == market.unit
-    await client.set_limit(LimitOf.account("payer.token"), "TOKEN", 100)
+    await client.limits.set(LimitOf.account("payer.token"), "TOKEN", 100)
     (limit,) = await client.limits(market.payer.principal.hex())
     assert (limit.target, limit.amount) == (LimitTarget.ACCOUNT, 100)
-    async with client.reserve("payer.token", payee, 10, payee=market.payee) as hold:
-        await client.extend(hold.id.hex(), 1)
-    assert [row is None for row in await client.get_holds([hold.id.hex().upper()])] == [False]
+    async with client.holds.reserve("payer.token", payee, 10, payee=market.payee) as hold:
+        await client.holds.extend(hold.id.hex(), 1)
+    assert [row is None for row in await client.holds.get([hold.id.hex().upper()])] == [False]
 
 
 async def test_client_sees_address_book_changes(
@@ -75,23 +75,23 @@ async def test_client_sees_address_book_changes(
     with pytest.raises(
         errors.InvalidArgument, match=r"'shop' is not an account in the address book"
     ):
-        await client.get_account("shop")
+        await client.accounts.get("shop")
     book = load_book(tmp_path)
     book.accounts["shop"] = AccountEntry(market.payee_account)
     book.save()
-    await client.transfer("payer.token", "shop", 5)
-    assert await client.balance("shop", signer=market.payee) == 5
+    await client.payments.transfer("payer.token", "shop", 5)
+    assert await client.accounts.balance("shop", signer=market.payee) == 5
     book.accounts["shop"] = AccountEntry(market.payer_account)
     book.save(replace=True)
-    assert await client.balance("shop") == 1_000_000 - 5
+    assert await client.accounts.balance("shop") == 1_000_000 - 5
 
 
 async def test_names_are_rejected_without_an_address_book(market: Market) -> None:
     with pytest.raises(errors.InvalidArgument, match="not an account in the address book"):
-        await market.client.get_account("payer.token")
+        await market.client.accounts.get("payer.token")
     with pytest.raises(errors.InvalidArgument, match="Invalid id"):
-        await market.client.release("hold")
-    assert await market.client.get_account(market.payer_account.hex()) is not None
+        await market.client.holds.release("hold")
+    assert await market.client.accounts.get(market.payer_account.hex()) is not None
 
 
 async def test_amount_strings_require_explicit_conversion(
@@ -106,4 +106,4 @@ async def test_amount_strings_require_explicit_conversion(
         market.client.write_amount(5, market.unit)
     amount = "5 TOKEN"
     with pytest.raises(TypeError, match="an amount must be an int"):
-        await client.transfer("payer.token", market.payee_account, amount)  # type: ignore[arg-type]
+        await client.payments.transfer("payer.token", market.payee_account, amount)  # type: ignore[arg-type]

@@ -25,7 +25,7 @@ def message(market: Market, *amounts: int, valid_for_s: float = 60) -> bytes:
 
 
 async def balance(market: Market) -> int:
-    return await market.client.balance(market.payee_account, signer=market.payee)
+    return await market.client.accounts.balance(market.payee_account, signer=market.payee)
 
 
 async def test_responses_arrive_in_order_with_an_outcome_per_envelope(market: Market) -> None:

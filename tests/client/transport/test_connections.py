@@ -72,8 +72,10 @@ async def test_calls_recover_from_dead_connections(
     for paid in range(1, 4):
         for relay in relays:
             relay.forget()
-        await market.client.transfer(market.payer_account, market.payee_account, 1)
-        assert await market.client.balance(market.payee_account, signer=market.payee) == paid
+        await market.client.payments.transfer(market.payer_account, market.payee_account, 1)
+        assert (
+            await market.client.accounts.balance(market.payee_account, signer=market.payee) == paid
+        )
 
 
 async def test_one_dead_connection_resets_connections_to_all_nodes(
@@ -109,7 +111,7 @@ async def test_streams_recover_from_dead_connections(
             assert (await (await stream.send(draft.seal().envelope))).ok
             for relay in relays:
                 relay.forget()
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 2
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 2
 
 
 async def test_watch_recovers_from_a_dead_connection() -> None:
@@ -130,7 +132,9 @@ async def test_watch_recovers_from_a_dead_connection() -> None:
     async with Server(methods, "tallystick.v1.Changes") as address, Relay(address) as relay:
         key = SigningKey(bytes(32))
         client = AsyncClient([relay.address], bytes(32), tls=None, read_key=key)
-        watching = asyncio.ensure_future(anext(client.watch(AccountId(bytes(16)), from_sequence=1)))
+        watching = asyncio.ensure_future(
+            anext(client.history.watch(AccountId(bytes(16)), from_sequence=1))
+        )
         assert await asked.get() == 7
         relay.forget()
         assert await asked.get() == 7

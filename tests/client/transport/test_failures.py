@@ -18,7 +18,7 @@ IN_A_PAUSE_S = 0.6
 
 
 async def pay(market: Market, amount: int = 1, deadline_s: float | None = None) -> Receipt:
-    return await market.client.transfer(
+    return await market.client.payments.transfer(
         market.payer_account, market.payee_account, amount, deadline_s=deadline_s
     )
 
@@ -30,7 +30,7 @@ def stored_payment(market: Market, amount: int = 1) -> Stored:
 
 
 async def balance(market: Market) -> int:
-    return await market.client.balance(market.payee_account, signer=market.payee)
+    return await market.client.accounts.balance(market.payee_account, signer=market.payee)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ async def test_payment_is_made_once_despite_a_node_failure(market: Market, manne
 async def test_client_fails_over_from_a_hanging_node(market: Market, manner: Manner) -> None:
     market.cluster.nodes[0].manners.append(manner)
     async with market.new_client(attempt_timeout_s=0.2) as client:
-        await client.transfer(market.payer_account, market.payee_account, 5)
+        await client.payments.transfer(market.payer_account, market.payee_account, 5)
     assert await balance(market) == 5
 
 
@@ -142,10 +142,10 @@ async def test_unreachable_cluster_raises_connection_failed(market: Market) -> N
     # the other client may not have noticed the disconnect yet
     async with market.new_client() as client:
         with pytest.raises(errors.ConnectionFailed) as caught:
-            await client.transfer(*accounts, 1, deadline_s=0.2)
+            await client.payments.transfer(*accounts, 1, deadline_s=0.2)
     assert caught.value.retryable
     with pytest.raises(errors.ConnectionFailed):
-        await market.client.get_account(market.payer_account, deadline_s=0.2)
+        await market.client.accounts.get(market.payer_account, deadline_s=0.2)
     with pytest.raises(errors.ConnectionFailed):
         await market.client.status(market.cluster.endpoints[0], deadline_s=0.2)
 
@@ -156,7 +156,9 @@ async def test_overload_until_the_deadline_raises_overloaded(market: Market) -> 
     accounts = market.payer_account, market.payee_account
     for key in (None, "key"):  # a node could still commit the envelope
         with pytest.raises(errors.Overloaded) as caught:
-            await market.client.transfer(*accounts, 1, idempotency_key=key, deadline_s=IN_A_PAUSE_S)
+            await market.client.payments.transfer(
+                *accounts, 1, idempotency_key=key, deadline_s=IN_A_PAUSE_S
+            )
         assert caught.value.retryable == bool(key)
     assert await balance(market) == 0
 
@@ -375,13 +377,15 @@ async def test_signing_bug_fails_callers_instead_of_hanging(
 async def test_close_fails_pending_calls_as_unknown_or_unsent(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.HANG)
     client = market.new_client()
-    waiting = asyncio.ensure_future(client.transfer(market.payer_account, market.payee_account, 1))
+    waiting = asyncio.ensure_future(
+        client.payments.transfer(market.payer_account, market.payee_account, 1)
+    )
     await market.cluster.nodes[0].received(1)
     await client.close()
     with pytest.raises(OutcomeUnknown):
         await waiting
     with pytest.raises(errors.ConnectionFailed):
-        await client.transfer(market.payer_account, market.payee_account, 1)
+        await client.payments.transfer(market.payer_account, market.payee_account, 1)
 
 
 async def test_reads_fail_over_to_another_node(market: Market) -> None:
@@ -391,7 +395,7 @@ async def test_reads_fail_over_to_another_node(market: Market) -> None:
     status = await market.client.status(market.cluster.endpoints[2], with_state_digest=True)
     assert (status.raft_id, status.role, len(status.state_digest)) == (3, "follower", 32)
     with pytest.raises(errors.InvalidArgument):
-        await market.client.get_accounts([AccountId(b"x")])
+        await market.client.accounts.get_many([AccountId(b"x")])
 
 
 async def test_lookup_of_a_foreign_envelope_requires_its_principal(

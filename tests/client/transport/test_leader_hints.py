@@ -26,7 +26,7 @@ def hint_at(monkeypatch: pytest.MonkeyPatch, address: str) -> None:
 async def pay(market: Market, *endpoints: str) -> AsyncClient:
     market.cluster.leader = market.cluster.nodes[2]
     async with market.new_client(endpoints=endpoints) as client:
-        await client.transfer(market.payer_account, market.payee_account, 1, deadline_s=5)
+        await client.payments.transfer(market.payer_account, market.payee_account, 1, deadline_s=5)
     return client
 
 
@@ -70,7 +70,9 @@ async def test_endpoints_that_confirm_rejections_keep_their_connections(
         market.new_client(endpoints=[one.address, other.address]) as client,
     ):
         with pytest.raises(TallystickError):
-            await client.transfer(market.payer_account, market.payee_account, 1, deadline_s=0.5)
+            await client.payments.transfer(
+                market.payer_account, market.payee_account, 1, deadline_s=0.5
+            )
     assert not market.cluster.nodes[2].messages
 
 

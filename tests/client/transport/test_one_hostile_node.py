@@ -59,7 +59,7 @@ async def pay_as_advised(market: Market, **options: Any) -> None:
     """Makes one payment, and retries only when the SDK says that it is safe."""
     for _ in range(5):
         try:
-            await market.client.transfer(
+            await market.client.payments.transfer(
                 market.payer_account, market.payee_account, 100, deadline_s=2, **options
             )
         except OutcomeUnknown as unknown:
@@ -121,7 +121,9 @@ async def test_client_with_clock_skew_does_not_trust_a_false_rejection(
     liar(market).lies = [LIES[name]] * 5
     async with market.new_client() as client:
         with suppress(OutcomeUnknown):  # a definite rejection would fail the test here
-            await client.transfer(market.payer_account, market.payee_account, 100, deadline_s=1)
+            await client.payments.transfer(
+                market.payer_account, market.payee_account, 100, deadline_s=1
+            )
 
 
 async def test_rebuilt_envelope_pays_once(market: Market) -> None:
@@ -129,7 +131,7 @@ async def test_rebuilt_envelope_pays_once(market: Market) -> None:
     ledger, node = market.cluster.ledger, liar(market)
     ledger.state.min_timestamp_ns = TimestampNs(market.cluster.clock() + 3_600 * 10**9)
     node.lies = [refusal(Code.TOO_LATE)] * 5
-    await market.client.transfer(market.payer_account, market.payee_account, 100)
+    await market.client.payments.transfer(market.payer_account, market.payee_account, 100)
     assert len({Envelope.parse(each).header.envelope_id for each in node.kept}) == 2
     node.order_all()
     assert ledger.state.accounts[market.payee_account].credits_posted == 100
@@ -140,7 +142,7 @@ async def test_rejection_is_confirmed_without_waiting_for_a_slow_node(market: Ma
     async with market.new_client(attempt_timeout_s=60) as client, asyncio.timeout(30):
         for _ in range(3):
             with pytest.raises(errors.InsufficientFunds) as caught:
-                await client.transfer(market.payer_account, market.payee_account, 10**9)
+                await client.payments.transfer(market.payer_account, market.payee_account, 10**9)
             assert not isinstance(caught.value, OutcomeUnknown)
 
 
@@ -149,7 +151,7 @@ async def test_hostile_node_cannot_advance_envelope_timestamps(market: Market) -
     node, clock = liar(market), market.cluster.clock
     node.time_lie_ns = YEAR_NS
     node.lies = [refusal(Code.TOO_LATE, log_time_ns=clock() + YEAR_NS)]
-    await market.client.transfer(market.payer_account, market.payee_account, 100)
+    await market.client.payments.transfer(market.payer_account, market.payee_account, 100)
     for message in [*node.messages, *market.cluster.nodes[1].messages]:
         assert id_time_ns(Envelope.parse(message).header.envelope_id) <= clock()
     assert market.client._connection.time_in(0) < clock() + 1_000_000
@@ -219,14 +221,14 @@ async def test_unconfirmed_rejection_on_a_stream_raises_outcome_unknown(market: 
 async def test_genuine_rejection_costs_one_read_of_each_other_node(market: Market) -> None:
     """A successful payment needs no extra query."""
     others = market.cluster.nodes[1:]
-    await market.client.transfer(market.payer_account, market.payee_account, 100)
+    await market.client.payments.transfer(market.payer_account, market.payee_account, 100)
     assert [node.reads for node in market.cluster.nodes] == [0, 0, 0]
     with pytest.raises(errors.InsufficientFunds):
-        await market.client.transfer(market.payer_account, market.payee_account, 10**9)
+        await market.client.payments.transfer(market.payer_account, market.payee_account, 10**9)
     assert [node.reads for node in market.cluster.nodes] in ([1, 0, 0], [0, 0, 1], [1, 0, 1])
     await others[1].stop()
     with pytest.raises(errors.InsufficientFunds):  # a dead node causes no delay
-        await market.client.transfer(market.payer_account, market.payee_account, 10**9)
+        await market.client.payments.transfer(market.payer_account, market.payee_account, 10**9)
 
 
 async def test_hostile_node_cannot_falsify_unit_decimals(market: Market) -> None:
@@ -255,7 +257,9 @@ async def test_a_node_cannot_confirm_itself_at_a_second_address(market: Market) 
         hint = wire.LeaderHint(1, alias.address)
         node.lies = [refusal(Code.NOT_LEADER, leader=hint), refusal(Code.TOO_LATE)]
         node.envelope_lie = pb.GetEnvelopeResponse(presence=Presence.NEVER.value)
-        await market.client.transfer(market.payer_account, market.payee_account, 100, deadline_s=5)
+        await market.client.payments.transfer(
+            market.payer_account, market.payee_account, 100, deadline_s=5
+        )
     assert not node.lies
 
 
@@ -278,7 +282,7 @@ async def test_read_is_signed_again_after_the_clock_steps_forward(market: Market
 
     client._connection.reader._read_token = sign_before_a_step
     async with client:
-        assert await client.get_accounts([market.payer_account])
+        assert await client.accounts.get_many([market.payer_account])
     assert len(tokens) == 2
     assert node.reads
 
@@ -300,11 +304,11 @@ async def test_a_refusal_is_confirmed_although_the_last_used_key_is_revoked(mark
     client, agent = market.client, Signer(SigningKey(b"g" * 32), market.payer.principal)
     accounts = market.payer_account, market.payee_account
     await client.keys.add(agent.key, Scope.SPEND)
-    await client.transfer(*accounts, 1, signer=agent)
+    await client.payments.transfer(*accounts, 1, signer=agent)
     await client.keys.revoke(agent.public_key)
-    first = await client.transfer(*accounts, 5)
+    first = await client.payments.transfer(*accounts, 5)
     with pytest.raises(errors.InsufficientFunds) as refused:
-        await client.transfer(*accounts, 10**30)
+        await client.payments.transfer(*accounts, 10**30)
     assert not isinstance(refused.value, OutcomeUnknown)
     unknown = OutcomeUnknown(b"", first.envelope_id, market.payer.principal, TimestampNs(0))
     assert (await client.resolve(unknown)).presence is Presence.FOUND

@@ -13,7 +13,7 @@ from tallystick_proto.transport import wire
 
 
 async def _pay(market: Market) -> None:
-    await market.client.transfer(market.payer_account, market.payee_account, 1)
+    await market.client.payments.transfer(market.payer_account, market.payee_account, 1)
 
 
 async def test_consecutive_payments_share_a_stream_that_closes_when_idle(
@@ -32,7 +32,7 @@ async def test_consecutive_payments_share_a_stream_that_closes_when_idle(
             leader.arrived.clear()
             await leader.arrived.wait()
     await _pay(market)
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 4
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 4
 
 
 async def test_payment_on_a_broken_stream_is_made_once(
@@ -47,7 +47,7 @@ async def test_payment_on_a_broken_stream_is_made_once(
         leader.manners.append(manner)
         await _pay(market)
         assert not leader.manners
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 5
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 5
 
 
 async def test_client_falls_back_to_unary_calls_without_stream_support() -> None:
@@ -75,8 +75,8 @@ async def test_unanswered_payment_is_retried_and_paid_once(
     async with market.new_client(attempt_timeout_s=0.5) as client:
         for manner in (None, None, Manner.HANG, Manner.COMMIT_AND_HANG, None):
             leader.manners.extend([] if manner is None else [manner])
-            await client.transfer(market.payer_account, market.payee_account, 1)
-    assert await market.client.balance(market.payee_account, signer=market.payee) == 5
+            await client.payments.transfer(market.payer_account, market.payee_account, 1)
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 5
 
 
 async def test_in_flight_payment_survives_connection_replacement(

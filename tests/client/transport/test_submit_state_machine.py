@@ -121,10 +121,10 @@ class SubmitMachine(RuleBasedStateMachine):
         unit = (await operator.create_unit("TOKEN", 3, payer.principal)).id
         self.client = self.make_client(self.client_type, payer)
         self.accounts = [
-            AccountId((await self.client.open_account(unit, signer=signer)).id)
+            AccountId((await self.client.accounts.open(unit, signer=signer)).id)
             for signer in (payer, payee)
         ]
-        await self.client.issue(unit, self.accounts[0], 1_000_000)
+        await self.client.units.issue(unit, self.accounts[0], 1_000_000)
 
     def make_client(
         self, client_type: type[AsyncClient], signer: Signer | SigningKey

@@ -45,13 +45,13 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
     async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
         market = await new_market(client)
         await pay(client, market, 5)
-        first = Checkpoint.parse((await client.signed_checkpoint()).text)
+        first = Checkpoint.parse((await client.proofs.checkpoint()).text)
         alice, bob = market.accounts["alice"], market.accounts["bob"]
-        hold = await client.reserve(alice, bob, 10, signer=market.alice, payee=market.bob)
+        hold = await client.holds.reserve(alice, bob, 10, signer=market.alice, payee=market.bob)
         captured = await hold.capture(7, final=True)
-        await client.refund(captured.sequence, 3, signer=market.bob)
+        await client.payments.refund(captured.sequence, 3, signer=market.bob)
         node.proofs._newest_at_s -= 10
-        last = Checkpoint.parse((await client.signed_checkpoint()).text)
+        last = Checkpoint.parse((await client.proofs.checkpoint()).text)
         status = node.kernel.status()
         payloads = [payload for _, payload in node.store.payloads(1, node.store.last_index + 1)]
         yield Ledger(

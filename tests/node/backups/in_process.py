@@ -61,7 +61,7 @@ async def run(
 async def pay(world: World, count: int = 1, amount: int = 1) -> None:
     alice, bob = world.alice, world.bob
     for _ in range(count):
-        await world.client.transfer(alice.account, bob.account, amount, signer=alice.owner)
+        await world.client.payments.transfer(alice.account, bob.account, amount, signer=alice.owner)
     world.node.proofs._newest_at_s -= 10  # or the newest checkpoint may be a second old
 
 

@@ -370,9 +370,9 @@ async def test_revoked_key_cannot_authorize_restore(tmp_path: Path) -> None:
     heir, thief = SigningKey(b"\x52" * 32), layout.operator_key
     home, backup, new = layout.node_directory(1), tmp_path / "backup", tmp_path / "node-1"
     async with node_at(home), client_of(layout) as client:
-        await client.add_key(heir, Scope.OPERATE)
+        await client.keys.add(heir, Scope.OPERATE)
         signer = Signer(heir, operator_principal(client.ledger_id, 0))
-        await client.revoke_key(thief.public_key, signer=signer)
+        await client.keys.revoke(thief.public_key, signer=signer)
     add(Options(), backup, node=home)
     key = layout.directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE
     with pytest.raises(InvalidArgument, match="was revoked"):

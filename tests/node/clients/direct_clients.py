@@ -27,7 +27,7 @@ async def ledger(directory: Path) -> AsyncIterator[tuple[Node, ClusterLayout, As
 
 
 async def make_principals(client: AsyncClient, count: int = 1) -> set[bytes]:
-    made = await asyncio.gather(*(client.register_principal(next(KEYS)) for _ in range(count)))
+    made = await asyncio.gather(*(client.principals.register(next(KEYS)) for _ in range(count)))
     return {each.id for each in made}
 
 

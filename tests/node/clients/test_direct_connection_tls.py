@@ -47,9 +47,9 @@ endpoint, ledger, authority, seed = sys.argv[1], *map(bytes.fromhex, sys.argv[2:
 with Client([endpoint], ledger, tls=authority, signer=SigningKey(seed)) as client:
     until = time.monotonic() + 20
     while time.monotonic() < until:
-        client.register_principal(SigningKey(os.urandom(32)))
+        client.principals.register(SigningKey(os.urandom(32)))
         if client._twin._connection.pool.target.has_link_for(1):
-            client.register_principal(SigningKey(os.urandom(32)))
+            client.principals.register(SigningKey(os.urandom(32)))
             print("linked")
             break
 print(gevent_threads.start(asyncio.to_thread(len, "four"), gevent_threads.start_loop()).result(20))

@@ -68,7 +68,7 @@ async def test_close_during_message_building_resolves_all_callers(
 ) -> None:
     async with ledger(tmp_path) as (_, _, client):
         await until_linked(client)
-        made = (client.register_principal(next(KEYS)) for _ in range(48))
+        made = (client.principals.register(next(KEYS)) for _ in range(48))
         calls = [asyncio.create_task(each) for each in made]
         for _ in range(turns):
             await asyncio.sleep(0)
@@ -90,10 +90,10 @@ async def test_batched_callers_get_own_results_when_one_cancels(
         good, gone, refused, last = (
             asyncio.create_task(each)
             for each in (
-                client.register_principal(next(KEYS)),
-                client.register_principal(next(KEYS)),
-                client.register_principal(next(KEYS), signer=Signer(next(KEYS), b"p" * 16)),
-                client.register_principal(next(KEYS)),
+                client.principals.register(next(KEYS)),
+                client.principals.register(next(KEYS)),
+                client.principals.register(next(KEYS), signer=Signer(next(KEYS), b"p" * 16)),
+                client.principals.register(next(KEYS)),
             )
         )
         for _ in range(3):  # until they are sent

@@ -77,7 +77,7 @@ async def test_full_streams_stop_no_payment_and_end_with_a_status(port, proxy):
     streams = await until_refused(lambda: next(channels).unary_stream(HEALTH_WATCH)(b""))
     for number in range(limits.MAX_WATCHES.bit_length()):  # each principal gets half of the rest
         key = SigningKey(bytes([100 + number]) * 32)
-        signer = Signer(key, (await port.client.register_principal(key)).id)
+        signer = Signer(key, (await port.client.principals.register(key)).id)
         streams += await until_refused(lambda x=signer: port.watch(next(channels), x))
     assert port.metric("used", Pool.WATCHES) == limits.MAX_WATCHES
     await port.assert_serves(port.channel(proxy))

@@ -40,12 +40,12 @@ class Shop:
     async def open(self) -> None:
         world, owner = self.world, self.world.alice.owner
         wanted = [(NameKind.MODEL, "m"), (NameKind.METER, "input"), (NameKind.METER, "output")]
-        made = await world.client.ensure_names(wanted, signer=owner)
+        made = await world.client.names.ensure(wanted, signer=owner)
         self.names = {text: name for (_, text), name in made.items()}
         (row,) = await world.accounts(owner.key, world.alice.account)
         unit = AccountRow.decode(row).unit
         lines = [self.line(NO_CARD, "input", 3), self.line(NO_CARD, "output", 4)]
-        self.card = (await world.client.publish_card(unit, lines, signer=owner)).id
+        self.card = (await world.client.cards.publish(unit, lines, signer=owner)).id
         self.draft = await self.begin(world.client, unit)
 
     async def begin(self, client: AsyncClient, unit: UnitId) -> CardId:
@@ -224,7 +224,7 @@ async def test_name_index_survives_restart_and_is_rebuilt_if_missing(
     wanted = [(NameKind.LABEL, f"{number} {'x' * number}") for number in range(1, 200, 7)]
     async with node_at(home), client_of(layout) as client:
         market = await new_market(client)
-        before = await client.ensure_names(wanted, signer=market.alice)
+        before = await client.names.ensure(wanted, signer=market.alice)
         await pay(client, market, 5)
     rocks = home / DATABASE_DIRECTORY / "rocks"
     families = {name: Options(raw_mode=True) for name in Rdict.list_cf(str(rocks))}
@@ -237,7 +237,7 @@ async def test_name_index_survives_restart_and_is_rebuilt_if_missing(
         names.close()
     raw.close()
     async with node_at(home) as node, client_of(layout) as client:
-        assert await client.ensure_names(wanted, signer=market.alice) == before
+        assert await client.names.ensure(wanted, signer=market.alice) == before
         assert node.store.name_count() == len(wanted) == node.kernel.status().names
         await pay(client, market, 1)
 

@@ -26,21 +26,21 @@ async def _netting(
 async def _debt(world: World) -> tuple[UnitId, AccountId, AccountId]:
     """Alice, who nets the unit, owes Bob and herself. The stranger is not involved."""
     client, alice, bob = world.client, world.alice, world.bob
-    row = await client.get_account(alice.account, signer=alice.owner)
+    row = await client.accounts.get(alice.account, signer=alice.owner)
     assert row is not None
-    created = await client.create_unit("IOU", 0, alice.principal, settlement_unit=row.unit)
-    tab = (await client.open_account(created.id, signer=alice.owner)).id
-    slate = (await client.open_account(created.id, signer=bob.owner)).id
+    created = await client.units.create("IOU", 0, alice.principal, settlement_unit=row.unit)
+    tab = (await client.accounts.open(created.id, signer=alice.owner)).id
+    slate = (await client.accounts.open(created.id, signer=bob.owner)).id
     for account in (tab, slate):
         await client.netting.admit(created.id, account, 100, signer=alice.owner)
-    await client.join_netting(tab, alice.account, 100, signer=alice.owner)
-    await client.join_netting(slate, bob.account, 100, signer=bob.owner)
-    drawer = (await client.open_account(created.id, signer=alice.owner)).id
-    purse = (await client.open_account(row.unit, signer=alice.owner)).id
+    await client.netting.join(tab, alice.account, 100, signer=alice.owner)
+    await client.netting.join(slate, bob.account, 100, signer=bob.owner)
+    drawer = (await client.accounts.open(created.id, signer=alice.owner)).id
+    purse = (await client.accounts.open(row.unit, signer=alice.owner)).id
     await client.netting.admit(created.id, drawer, 100, signer=alice.owner)
-    await client.join_netting(drawer, purse, 100, signer=alice.owner)
-    await client.transfer(tab, slate, DEBT, signer=alice.owner)
-    await client.transfer(tab, drawer, OTHERS, signer=alice.owner)
+    await client.netting.join(drawer, purse, 100, signer=alice.owner)
+    await client.payments.transfer(tab, slate, DEBT, signer=alice.owner)
+    await client.payments.transfer(tab, drawer, OTHERS, signer=alice.owner)
     return created.id, tab, slate
 
 
@@ -49,7 +49,7 @@ async def test_issuer_and_auditors_read_all_netting_and_members_only_their_own(
 ) -> None:
     async with world_in(tmp_path / "cluster") as world:
         unit, tab, slate = await _debt(world)
-        await world.client.close_window(unit, signer=world.alice.owner)
+        await world.client.netting.close_window(unit, signer=world.alice.owner)
         for key in (world.auditor, world.alice.keys[Scope.READ]):
             whole = await _netting(world, key, unit, slate)
             assert (len(whole.members), len(whole.closed), len(whole.pairs)) == (168, 144, 72)
@@ -64,8 +64,10 @@ async def test_issuer_and_auditors_read_all_netting_and_members_only_their_own(
         foreign = await _netting(world, world.stranger.owner.key, unit, slate)
         assert (foreign.unit, foreign.windows, foreign.members) == (whole.unit, b"", b"")
         assert (await _netting(world, bob, NOBODY)).unit == b""
-        await world.client.settle_window(unit, signer=world.alice.owner)
-        assert await world.client.balance(world.bob.account, signer=world.bob.owner) >= DEBT
+        await world.client.netting.settle_window(unit, signer=world.alice.owner)
+        assert (
+            await world.client.accounts.balance(world.bob.account, signer=world.bob.owner) >= DEBT
+        )
         await _refusals(world, unit)
         await _netting(world, world.auditor, unit)
         about = pb.ListReadsRequest(about=world.bob.principal, page_size=1).SerializeToString()

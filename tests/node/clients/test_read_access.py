@@ -126,10 +126,10 @@ async def test_unauthorized_hold_looks_like_missing_hold(world: World) -> None:
 
 async def test_channel_is_readable_only_by_payer_and_payee(world: World) -> None:
     alice, bob, stranger = world.alice, world.bob, world.stranger
-    channel = await world.client.open_channel(
+    channel = await world.client.channels.open(
         alice.account, bob.account, 9, alice.keys[Scope.CHANNEL], signer=alice.owner
     )
-    await world.client.close_channel(channel.id, signer=bob.owner)  # returns the deposit
+    await world.client.channels.close(channel.id, signer=bob.owner)  # returns the deposit
     for scope in OWN_SCOPES:
         for key in (alice.keys[scope], bob.keys[scope]):
             rows = await world.channels(key, NOBODY, channel.id)
@@ -140,7 +140,7 @@ async def test_channel_is_readable_only_by_payer_and_payee(world: World) -> None
     with pytest.raises(Refused) as caught:
         await world.channels(alice.keys[Scope.CHANNEL], channel.id)
     assert caught.value.code is DENIED
-    (row,) = await world.client.get_channels([channel.id], signer=bob.owner)
+    (row,) = await world.client.channels.get([channel.id], signer=bob.owner)
     assert row is not None
     assert (row.deposit, row.paid, row.status) == (9, 0, ChannelStatus.CLOSED)
     assert row.key == channel.key.public_key
@@ -151,10 +151,10 @@ async def test_channel_is_readable_only_by_payer_and_payee(world: World) -> None
 
 async def test_limits_are_hidden_from_other_principals(world: World) -> None:
     alice = world.alice
-    (row,) = await world.client.get_accounts([alice.account], signer=alice.owner)
+    (row,) = await world.client.accounts.get_many([alice.account], signer=alice.owner)
     assert row is not None
     of = LimitOf.account(alice.account)
-    await world.client.set_limit(of, row.unit, 10**9, signer=alice.owner)
+    await world.client.limits.set(of, row.unit, 10**9, signer=alice.owner)
 
     async def limits(key: SigningKey, principal: bytes) -> bytes:
         request = pb.GetLimitsRequest(principal=principal).SerializeToString()
@@ -173,13 +173,13 @@ async def test_limits_are_hidden_from_other_principals(world: World) -> None:
     # Any key may read zones.
     answer = pb.GetLimitsResponse.FromString(await limits(alice.keys[Scope.CHANNEL], b""))
     assert (answer.rows, answer.zones) == (b"", b"")
-    await world.client.end_limit(of, row.unit, signer=alice.owner)
+    await world.client.limits.end(of, row.unit, signer=alice.owner)
 
 
 async def test_key_recovery_is_hidden_from_other_principals(world: World) -> None:
     alice, vault, heir = world.alice, SigningKey(b"\x51" * 32), SigningKey(b"\x52" * 32)
-    await world.client.add_key(vault, Scope.RECOVERY, signer=alice.owner)
-    await world.client.recover(heir, signer=Signer(vault, alice.principal))
+    await world.client.keys.add(vault, Scope.RECOVERY, signer=alice.owner)
+    await world.client.keys.recover(heir, signer=Signer(vault, alice.principal))
     request = pb.GetLimitsRequest(principal=alice.principal).SerializeToString()
     for key in (*(alice.keys[scope] for scope in OWN_SCOPES), world.auditor):
         answer = pb.GetLimitsResponse.FromString(await world.read("GetLimits", request, key))
@@ -189,7 +189,7 @@ async def test_key_recovery_is_hidden_from_other_principals(world: World) -> Non
     assert answer.recovery == b""
     with pytest.raises(Refused):
         await world.read("GetLimits", request, vault)
-    await world.client.veto(heir.public_key, signer=alice.owner)
+    await world.client.keys.veto(heir.public_key, signer=alice.owner)
 
 
 async def test_key_list_is_hidden_from_other_principals(world):
@@ -225,7 +225,7 @@ async def test_invalid_limits_request_is_rejected(
 async def test_mandates_claims_and_disputes_are_readable_by_their_parties(world: World) -> None:
     alice, bob, stranger = world.alice, world.bob, world.stranger
     cited = world.payment_sequence
-    await world.client.dispute(cited, 1, signer=alice.owner)
+    await world.client.disputes.open(cited, 1, signer=alice.owner)
     for party in (alice, bob):
         asked = pb.GetDisputesRequest(principal=party.principal).SerializeToString()
         for key in (*(party.keys[scope] for scope in OWN_SCOPES), world.auditor):
@@ -238,7 +238,7 @@ async def test_mandates_claims_and_disputes_are_readable_by_their_parties(world:
                 with pytest.raises(Refused) as caught:
                     await world.read(method, asked, key)
                 assert caught.value.code is DENIED
-    given = await world.client.give_mandate(
+    given = await world.client.mandates.give(
         alice.account, bob.principal, 9, expires_in_s=100, signer=alice.owner
     )
     for party in (alice, bob):
@@ -258,12 +258,12 @@ async def test_mandates_claims_and_disputes_are_readable_by_their_parties(world:
             with pytest.raises(Refused) as caught:
                 await world.read(method, wrong.SerializeToString(), alice.owner.key)
             assert caught.value.code is grpc.StatusCode.INVALID_ARGUMENT
-    await world.client.answer_dispute(cited, 0, signer=bob.owner)
+    await world.client.disputes.answer(cited, 0, signer=bob.owner)
 
 
 async def test_grants_are_readable_by_their_parties(world: World) -> None:
     alice, bob, stranger = world.alice, world.bob, world.stranger
-    made = await world.client.grant(
+    made = await world.client.grants.make(
         alice.account, bob.principal, 1, ends_in_s=3_600, signer=alice.owner
     )
     for party in (alice, bob):
@@ -283,7 +283,7 @@ async def test_grants_are_readable_by_their_parties(world: World) -> None:
         with pytest.raises(Refused) as caught:
             await world.read("GetGrants", wrong.SerializeToString(), alice.owner.key)
         assert caught.value.code is grpc.StatusCode.INVALID_ARGUMENT
-    await world.client.claw_back(made.id, signer=alice.owner)
+    await world.client.grants.claw_back(made.id, signer=alice.owner)
 
 
 # --- envelopes -----------------------------------------------------------------------------------
@@ -419,9 +419,9 @@ async def test_the_status_counts_open_holds_only(world: World) -> None:
     """Holds that have ended but are still retained do not count."""
     alice, bob = world.alice, world.bob
     before = (await world.client.status(linearizable=True)).open_hold_count
-    hold = await world.client.reserve(alice.account, bob.account, 1, signer=alice.owner)
+    hold = await world.client.holds.reserve(alice.account, bob.account, 1, signer=alice.owner)
     assert (await world.client.status(linearizable=True)).open_hold_count == before + 1
-    await world.client.release(hold.id, signer=bob.owner)
+    await world.client.holds.release(hold.id, signer=bob.owner)
     assert (await world.client.status(linearizable=True)).open_hold_count == before
 
 
@@ -443,12 +443,12 @@ async def test_revoked_key_loses_read_access(world: World) -> None:
     """The revocation applies from the next linearizable read."""
     key = SigningKey(b"\xfd" * 32)
     bob = world.bob
-    await world.client.add_key(key, Scope.SPEND, signer=bob.owner)
+    await world.client.keys.add(key, Scope.SPEND, signer=bob.owner)
     assert await world.accounts(key, bob.account) != [b""]
     request = pb.GetAccountsRequest(ids=bob.account).SerializeToString()
     call = ("GetAccounts", request, world.token(key, "GetAccounts", request))
     assert await world.call(*call)
-    await world.client.revoke_key(key.public_key, signer=bob.owner)
+    await world.client.keys.revoke(key.public_key, signer=bob.owner)
     for again in (world.accounts(key, bob.account), world.call(*call)):
         with pytest.raises(Refused, match="is revoked") as caught:
             await again
@@ -459,7 +459,7 @@ async def test_expired_key_loses_read_access(world: World) -> None:
     """Expiry uses the node's clock, because log time stands still on an idle ledger."""
     key, bob = SigningKey(b"\xfc" * 32), world.bob
     until_ns = TimestampNs(time.time_ns() + 20_000_000_000)
-    await world.client.add_key(key, Scope.SPEND, until_ns=until_ns, signer=bob.owner)
+    await world.client.keys.add(key, Scope.SPEND, until_ns=until_ns, signer=bob.owner)
     assert await world.accounts(key, bob.account) != [b""]
     now_ns = world.node.authenticator.clock_ns
     world.node.authenticator.clock_ns = lambda: until_ns
@@ -474,7 +474,7 @@ async def test_expired_key_loses_read_access(world: World) -> None:
 async def test_only_operators_can_add_audit_keys(world: World) -> None:
     key = SigningKey(b"\xfb" * 32)
     with pytest.raises(RecordRefused) as caught:
-        await world.client.add_key(key, Scope.AUDIT, signer=world.alice.owner)
+        await world.client.keys.add(key, Scope.AUDIT, signer=world.alice.owner)
     assert caught.value.refusal is Code.SCOPE_DENIED
     with pytest.raises(Refused, match="is not registered"):
         await world.accounts(key, world.alice.account)
@@ -489,7 +489,7 @@ async def test_read_only_key_cannot_pay(world: World, name: str) -> None:
     }[name]
     before = await world.accounts(world.auditor, alice.account)
     with pytest.raises(RecordRefused) as caught:
-        await world.client.transfer(alice.account, bob.account, 1, signer=signer)
+        await world.client.payments.transfer(alice.account, bob.account, 1, signer=signer)
     assert caught.value.refusal is Code.SCOPE_DENIED
     assert await world.accounts(world.auditor, alice.account) == before
 

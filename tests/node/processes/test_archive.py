@@ -59,9 +59,9 @@ def pay_without_the_archive(
     alarms_after_a_read()
     paid.append(shop.pay())
     with client_of(everybody) as client:
-        paid.append(client.refund(paid[4], 1, signer=shop.signer).sequence)
+        paid.append(client.payments.refund(paid[4], 1, signer=shop.signer).sequence)
         with pytest.raises(errors.CorrectionTooLate):
-            client.refund(paid[0], 1, signer=shop.signer)
+            client.payments.refund(paid[0], 1, signer=shop.signer)
     for path, content in old.items():
         path.unlink()  # node 3's read still hangs when it stops
         path.write_bytes(content)
@@ -89,7 +89,7 @@ def test_old_log_leaves_the_nodes(tmp_path: Path) -> None:
         nodes.ready()
         shop = Shop(nodes)
         with client_of(nodes) as client:
-            client.add_key(AUDITOR, Scope.AUDIT)
+            client.keys.add(AUDITOR, Scope.AUDIT)
             draft = client.draft(signer=shop.signer)
             draft.add(Transfer(shop.till, shop.shop, 1))
             stored = draft.seal()

@@ -38,35 +38,35 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 def test_a_capture_is_refunded_and_disputed_after_restarts(nodes: Nodes) -> None:
     directory = nodes.layout.directory
     with Client.from_profile(directory) as client:
-        alice = Signer(ALICE, client.register_principal(ALICE).id)
-        bob = Signer(BOB, client.register_principal(BOB).id)
-        unit = client.create_unit("CREDIT", 0, alice.principal).id
-        till = client.open_account(unit, signer=alice).id
-        shop = client.open_account(unit, signer=bob).id
-        client.issue(unit, till, 1_000, signer=alice)
-        with client.reserve(till, shop, 600, signer=alice, payee=bob) as hold:
+        alice = Signer(ALICE, client.principals.register(ALICE).id)
+        bob = Signer(BOB, client.principals.register(BOB).id)
+        unit = client.units.create("CREDIT", 0, alice.principal).id
+        till = client.accounts.open(unit, signer=alice).id
+        shop = client.accounts.open(unit, signer=bob).id
+        client.units.issue(unit, till, 1_000, signer=alice)
+        with client.holds.reserve(till, shop, 600, signer=alice, payee=bob) as hold:
             captured = hold.capture(500).sequence
     nodes.stop()  # with a snapshot
     change_over(nodes)
     with Client.from_profile(directory, key=bob) as client:
-        receipt = client.refund(captured, 200)
+        receipt = client.payments.refund(captured, 200)
         with pytest.raises(errors.CorrectionExceeds):
-            client.refund(captured, 301)
+            client.payments.refund(captured, 301)
         with pytest.raises(errors.WrongSide):
-            client.refund(captured, 1, signer=alice)
+            client.payments.refund(captured, 1, signer=alice)
         with pytest.raises(errors.CitedNotFound):
-            client.refund(receipt.sequence, 1)
-        client.dispute(captured, 300, signer=alice)
+            client.payments.refund(receipt.sequence, 1)
+        client.disputes.open(captured, 300, signer=alice)
         with pytest.raises(errors.DisputeRefused):
-            client.dispute(captured, 1, signer=alice)
+            client.disputes.open(captured, 1, signer=alice)
     nodes.settled()
     nodes.kill()  # without a snapshot, so the refund is replayed
     nodes.start()
     nodes.ready()
     with Client.from_profile(directory, key=bob) as client:
-        client.answer_dispute(captured, 100)
-        assert client.balance(shop) == 200
-        assert client.balance(till, signer=alice) == 800
+        client.disputes.answer(captured, 100)
+        assert client.accounts.balance(shop) == 200
+        assert client.accounts.balance(till, signer=alice) == 800
         shown = [record.sequence for record in client.history(till, signer=alice)]
         assert {captured, receipt.sequence} <= set(shown)
     complete_an_order(nodes)
@@ -103,7 +103,7 @@ def change_over(nodes: Nodes) -> None:
 def complete_an_order(nodes: Nodes) -> None:
     """Adds an AUDIT key, which both operators must sign under rules version 2."""
     with Client.from_profile(nodes.layout.directory) as client:
-        assert client.add_key(AUDITOR, Scope.AUDIT).missing_signatures == 1
+        assert client.keys.add(AUDITOR, Scope.AUDIT).missing_signatures == 1
         with pytest.raises(errors.AccessDenied):
             client.orders(signer=AUDITOR)
         (order,) = client.orders()

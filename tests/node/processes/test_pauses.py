@@ -40,7 +40,7 @@ def _payment(traffic: RandomTransfers, payer: Party, payee: Party, nonce: bytes)
 async def _credited(client: AsyncClient, party: Party) -> int | None:
     """Returns the account's credits by a linearizable read, or None if the node gives no result."""
     try:
-        row = await client.get_account(party.account, deadline_s=DEADLINE_S)
+        row = await client.accounts.get(party.account, deadline_s=DEADLINE_S)
     except ConnectionFailed:
         return None
     assert row is not None

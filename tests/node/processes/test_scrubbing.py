@@ -112,7 +112,7 @@ def test_readers_and_followers_do_not_stop_a_node_with_damaged_segments(sealed: 
 
     sealed.flip(leader)
     with client_of(nodes, leader) as client:  # a refund reads the payment when it is applied
-        client.refund(sealed.payment, 1, signer=shop.signer)
+        client.payments.refund(sealed.payment, 1, signer=shop.signer)
     assert sealed.metric(leader, "segments_repaired_total") == 1
     with client_of(nodes, leader, other) as client:
         assert len(list(client.history(shop.shop, signer=shop.signer))) > 12

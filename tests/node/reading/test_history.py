@@ -75,16 +75,16 @@ async def test_pagination_returns_full_history_at_any_page_size(
 
 async def test_page_token_resumes_at_next_record(world: World) -> None:
     expected = world.market.histories["alice"][::-1]
-    first = await world.client.list_records(world.alice, page_size=5, signer=world.market.alice)
+    first = await world.client.history.page(world.alice, page_size=5, signer=world.market.alice)
     assert sequences(first.records) == expected[:5]
     assert first.next_sequence == world.node.reads.next_sequence
     # Records added in between do not shift the pages.
     await pay(world.client, world.market, 3)
-    second = await world.client.list_records(
+    second = await world.client.history.page(
         world.alice, page_size=5, page_token=first.page_token, signer=world.market.alice
     )
     assert sequences(second.records) == expected[5:10]
-    exact = await world.client.list_records(
+    exact = await world.client.history.page(
         world.alice, page_size=len(expected) + 3, signer=world.market.alice
     )
     assert len(exact.records) == len(expected) + 3
@@ -108,7 +108,7 @@ async def test_pages_cut_short_by_limits_omit_no_records(
         assert short == await world.listed(wanted=wanted, oldest_first=oldest_first)
         assert short
     monkeypatch.setattr(history_reads, bound, value)
-    page = await world.client.list_records(
+    page = await world.client.history.page(
         world.alice,
         wanted=HistoryFilter((Kind.TRANSFER,)),
         oldest_first=oldest_first,
@@ -158,7 +158,7 @@ async def test_page_token_does_not_leak_other_accounts_record_count(
         monkeypatch.setattr(history_reads, bound, 2, raising=False)
     position = slice(1, 9)  # within a page token
     pages = [
-        await world.client.list_records(
+        await world.client.history.page(
             world.market.accounts["stranger"],
             wanted=HistoryFilter(counterparty=other),
             oldest_first=oldest_first,
@@ -261,9 +261,9 @@ async def test_unauthorized_history_looks_like_missing_account(world: World) -> 
         assert foreign == await world.asked(nobody, signer.key)
         assert not pb.ListRecordsResponse.FromString(foreign).records
     with pytest.raises(errors.AccessDenied, match="cannot read accounts"):
-        await world.client.list_records(world.alice)  # signed by the operator
+        await world.client.history.page(world.alice)  # signed by the operator
     with pytest.raises(errors.AccessDenied, match="not registered"):
-        await world.client.list_records(world.alice, signer=SigningKey(b"\xee" * 32))
+        await world.client.history.page(world.alice, signer=SigningKey(b"\xee" * 32))
     credentials = grpc.ssl_channel_credentials(world.layout.ca_pem)
     async with aio.secure_channel(world.layout.endpoints[0], credentials) as channel:
         with pytest.raises(aio.AioRpcError, match="no read token"):
@@ -282,7 +282,7 @@ async def test_auditors_read_every_history(world: World, monkeypatch: pytest.Mon
 async def test_page_tokens_of_other_lists_are_refused(world: World) -> None:
     signer = world.market.alice
     wanted = HistoryFilter((Kind.TRANSFER,))
-    page = await world.client.list_records(world.alice, page_size=5, signer=signer, wanted=wanted)
+    page = await world.client.history.page(world.alice, page_size=5, signer=signer, wanted=wanted)
     good = pb.ListRecordsRequest(
         account=world.alice, filter=wanted.message(), page_token=page.page_token, page_size=5
     )
@@ -396,18 +396,20 @@ async def test_continuation_records_are_returned_on_request(
     # CONTs count towards the page size.
     monkeypatch.setattr(history_reads, "MAX_PAGE_BYTES", 241)
     pages = [
-        await world.client.list_records(alice, with_conts=flag, signer=signer)
+        await world.client.history.page(alice, with_conts=flag, signer=signer)
         for flag in (True, False)
     ]
     assert [len(page.records) for page in pages] == [1, 2]
     assert await world.listed(with_conts=True) == with_conts
     # Either page token can be continued with or without CONTs.
-    follow = await world.client.list_records(
+    follow = await world.client.history.page(
         alice, page_token=pages[1].page_token, with_conts=True, signer=signer
     )
     assert follow.records == (meter,)
 
-    watch = world.client.watch(alice, from_sequence=refused[0], with_conts=True, signer=signer)
+    watch = world.client.history.watch(
+        alice, from_sequence=refused[0], with_conts=True, signer=signer
+    )
     async with asyncio.timeout(30):
         assert [await anext(watch) for _ in range(3)] == [meter, transfer, reserve]
     await watch.aclose()
@@ -418,7 +420,9 @@ async def test_continuation_records_are_returned_on_request(
 
 async def test_watch_starts_at_given_sequence_and_streams_new_records(world: World) -> None:
     expected = world.market.histories["alice"]
-    watch = world.client.watch(world.alice, from_sequence=expected[-30], signer=world.market.alice)
+    watch = world.client.history.watch(
+        world.alice, from_sequence=expected[-30], signer=world.market.alice
+    )
     async with asyncio.timeout(30):
         found = [await anext(watch) for _ in range(30)]
         assert sequences(found) == expected[-30:]
@@ -453,10 +457,10 @@ async def test_watch_ends_when_key_is_revoked(
 ) -> None:
     monkeypatch.setattr(watch_dispatcher, "WATCH_PROGRESS_S", 0.2)
     key, signer = SigningKey(b"\xcc" * 32), world.market.alice
-    await world.client.add_key(key, Scope.METER, signer=signer)
-    watch = world.client.watch(world.alice, from_sequence=1, signer=key)
+    await world.client.keys.add(key, Scope.METER, signer=signer)
+    watch = world.client.history.watch(world.alice, from_sequence=1, signer=key)
     assert (await anext(watch)).sequence == world.market.histories["alice"][0]
-    await world.client.revoke_key(key.public_key, signer=signer)
+    await world.client.keys.revoke(key.public_key, signer=signer)
     async with asyncio.timeout(30):
         with pytest.raises(errors.AccessDenied, match="is revoked"):
             async for _ in watch:
@@ -518,6 +522,6 @@ async def test_history_shows_created_object_id_to_both_parties(world: World) -> 
     world.market.note(receipt.sequence + 2, "alice")
     world.refused.append(receipt.sequence + 2)
     for account, owner in ((alice, world.market.alice), (bob, world.market.bob)):
-        page = await client.list_records(account, page_size=3, signer=owner)
+        page = await client.history.page(account, page_size=3, signer=owner)
         told = {each.sequence - receipt.sequence: each.made for each in page.records}
         assert {index: made for index, made in told.items() if made} == {1: hold}

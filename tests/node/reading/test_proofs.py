@@ -98,14 +98,16 @@ async def test_every_history_record_has_valid_receipt(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     with pytest.raises(errors.InsufficientFunds) as caught:
-        await client.transfer(alice, bob, 10**9, signer=market.alice)
+        await client.payments.transfer(alice, bob, 10**9, signer=market.alice)
     refused = caught.value.receipt.sequence
-    hold = await client.reserve(alice, bob, 10, signer=market.alice, payee=market.bob)
+    hold = await client.holds.reserve(alice, bob, 10, signer=market.alice, payee=market.bob)
     captured = (await hold.capture(4, final=True)).sequence
-    many = await client.transfers([alice] * 3, [bob] * 3, [1, 2, 3], signer=market.alice)
+    many = await client.payments.transfer_many(
+        [alice] * 3, [bob] * 3, [1, 2, 3], signer=market.alice
+    )
     seen = 0
     async for record in client.history(alice, signer=market.alice, with_conts=True):
-        receipt = await client.signed_receipt(alice, record.sequence, signer=market.alice)
+        receipt = await client.proofs.receipt(alice, record.sequence, signer=market.alice)
         assert receipt is not None
         receipt.verify(world.genesis).require()
         assert receipt.record == record.data
@@ -126,16 +128,16 @@ async def test_receipt_requires_history_read_access(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     own = market.histories["bob"][-1]
-    assert await client.signed_receipt(bob, own, signer=market.bob)
-    assert await client.signed_receipt(alice, own, signer=market.bob) is None
-    assert await client.signed_receipt(bob, own, signer=market.stranger) is None
+    assert await client.proofs.receipt(bob, own, signer=market.bob)
+    assert await client.proofs.receipt(alice, own, signer=market.bob) is None
+    assert await client.proofs.receipt(bob, own, signer=market.stranger) is None
     foreign = await pay_oneself(client, market)
-    assert await client.signed_receipt(alice, foreign, signer=market.alice) is None
+    assert await client.proofs.receipt(alice, foreign, signer=market.alice) is None
     for absent in (10**9, 2**64 - 1):
-        assert await client.signed_receipt(alice, absent, signer=market.alice) is None
+        assert await client.proofs.receipt(alice, absent, signer=market.alice) is None
     for sequence in (0, 2**64):
         with pytest.raises(errors.InvalidArgument):
-            await client.signed_receipt(alice, sequence, signer=market.alice)
+            await client.proofs.receipt(alice, sequence, signer=market.alice)
 
 
 async def test_receipt_over_effect_limit_keeps_last_effects() -> None:
@@ -157,20 +159,20 @@ async def test_expiry_effect_grants_no_receipt_for_unrelated_record(world: World
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     short = await with_short_life(
-        lambda life_s: client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=life_s)
+        lambda life_s: client.holds.reserve(alice, bob, 5, signer=market.alice, expires_in_s=life_s)
     )
     await until_ended(client, short.id, market.alice)
     history = client.history(alice, signer=market.alice)
     swept = next(record for record in [each async for each in history] if record.hold_expired)
     assert not swept.data
-    assert await client.signed_receipt(alice, swept.sequence, signer=market.alice) is None
+    assert await client.proofs.receipt(alice, swept.sequence, signer=market.alice) is None
 
 
 async def test_checkpoints_of_all_sizes_are_consistent(world: World) -> None:
     client = world.client
     note, last = None, None
     for _ in range(3):
-        note = await client.signed_checkpoint(since=note)
+        note = await client.proofs.checkpoint(since=note)
         seen = Checkpoint.parse(note.text)
         assert last is None or seen.size > last.size
         last = seen
@@ -196,12 +198,12 @@ async def test_log_contradicting_signed_checkpoint_raises_ledger_forked(world: W
     keys = identity.ledger_key, identity.cosigner_key
     seen = checkpoints.sign(genesis, genesis.nodes[0], keys, (5, b"\x07" * 32), 1)
     with pytest.raises(errors.LedgerForked) as caught:
-        await world.client.signed_checkpoint(since=seen)
+        await world.client.proofs.checkpoint(since=seen)
     trees = [checkpoints.check(Note.parse(each), genesis) for each in caught.value.notes]
     assert [tree.checkpoint.size for tree in trees] == [5, 5]
     strange = Note(seen.text, (replace(seen.signatures[0], name="somebody"),))
     with pytest.raises(errors.InvalidArgument, match="failed verification"):
-        await world.client.signed_checkpoint(since=strange)
+        await world.client.proofs.checkpoint(since=strange)
 
 
 def paid(outcomes: list[Receipt | errors.TallystickError]) -> list[Receipt]:
@@ -249,7 +251,7 @@ async def signed_before(directory: Path) -> tuple[ClusterLayout, Market, Note]:
     async with node_at(layout.node_directory(1)), client_of(layout) as client:
         market = await new_market(client)
         await pay(client, market, 5)
-        return layout, market, await client.signed_checkpoint()
+        return layout, market, await client.proofs.checkpoint()
 
 
 @pytest.mark.parametrize("damage", ["none", "family", "rows"])
@@ -277,9 +279,9 @@ async def test_restarted_node_signs_identical_checkpoint(tmp_path: Path, damage:
     async with node_at(home) as node, client_of(layout) as client:
         assert await node.proofs.checkpoint(seen.size) == note
         await pay(client, market, 2)
-        await client.signed_checkpoint(since=note)
+        await client.proofs.checkpoint(since=note)
         sequence = market.histories["alice"][0]
-        receipt = await client.signed_receipt(
+        receipt = await client.proofs.receipt(
             market.accounts["alice"], SequenceNumber(sequence), signer=market.alice
         )
         assert receipt is not None

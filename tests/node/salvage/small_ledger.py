@@ -124,7 +124,7 @@ class Site:
                     self._pay(epoch)
                     publish(node)
         with running() as node, client_of("owner") as client:
-            self.changes[client.refund(self.payments[5], 1).sequence] = -1
+            self.changes[client.payments.refund(self.payments[5], 1).sequence] = -1
             publish(node)
             until(lambda: node.store.base.number == 6 and not node.store.is_untidy, "deletion")
 
@@ -136,7 +136,7 @@ class Site:
 
     def pay(self):
         with client_of("owner") as client:
-            return client.transfer(self.payer, self.payee, 10).sequence
+            return client.payments.transfer(self.payer, self.payee, 10).sequence
 
     def _pay(self, epoch):
         self.payments[epoch] = sequence = self.pay()

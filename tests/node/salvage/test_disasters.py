@@ -106,8 +106,8 @@ def test_a_refund_of_lost_history_is_refused_and_payments_go_on(site):
     run(f"{RESTORE} --accept-loss")
     with running(), client_of("owner") as client:
         with pytest.raises(CorrectionTooLate):
-            client.refund(site.payments[4], 1, deadline_s=60)
-        client.refund(site.payments[5], 1)
+            client.payments.refund(site.payments[4], 1, deadline_s=60)
+        client.payments.refund(site.payments[5], 1)
 
 
 def test_the_request_for_consent_names_all_that_is_then_lost(site):

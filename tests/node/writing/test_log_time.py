@@ -33,10 +33,10 @@ async def test_payments_continue_after_fast_clock_is_corrected(
         async with client:
             with monkeypatch.context() as wrong:
                 wrong.setattr(time, "time_ns", lambda: right_ns() + HOUR_NS)
-                early = await client.register_principal(SigningKey(b"\x01" * 32))
+                early = await client.principals.register(SigningKey(b"\x01" * 32))
             assert early.receipt.timestamp_ns > right_ns() + HOUR_NS / 2
             for number in (2, 3):
-                created = await client.register_principal(SigningKey(bytes([number]) * 32))
+                created = await client.principals.register(SigningKey(bytes([number]) * 32))
                 assert created.receipt.timestamp_ns > early.receipt.timestamp_ns
 
 
