@@ -6,15 +6,14 @@ from typing import Final
 
 from tallystick_ledger import rules
 from tallystick_ledger.genesis import Caps, Genesis, GenesisNode, reference_cap
-from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.ids import NS_PER_S, PublicKey
 
 DEFAULT_ORIGIN: Final = "tallystick.local/cluster"
 DEFAULT_LIFETIME_S: Final = 600
 # A quarter plus a week, so that a failed or partial monthly or quarterly job can be retried with
 # the same idempotency keys until the next run.
 DEFAULT_REFERENCE_DAYS: Final = 100
-_NS_PER_S: Final = 1_000_000_000
-DAY_NS: Final = 86_400 * _NS_PER_S
+DAY_NS: Final = 86_400 * NS_PER_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +53,7 @@ class GenesisParameters:
             operators=self.operators if maker is None else (maker, *self.operators),
             nodes=nodes,
             operator_quorum=self.operator_quorum,
-            max_lifetime_ns=self.max_lifetime_s * _NS_PER_S,
+            max_lifetime_ns=self.max_lifetime_s * NS_PER_S,
             reference_window_ns=window_ns,
             caps=Caps(references=reference_cap(window_ns)),
             rules_version=self.rules_version,

@@ -27,6 +27,7 @@ from tallystick_cluster.funded_principals import FUNDS, Population, plan_populat
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_all, stop_nodes
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_loadtests import phase_latencies as phases
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.channels import with_channels
@@ -62,7 +63,6 @@ from tallystick_loadtests.signing import Signers, single_messages
 # The node whose store is checked at the end. All stores are equal by then.
 READ_NODE: Final = 1
 START_TIMEOUT_S: Final = 60.0
-_NS_PER_S: Final = 1_000_000_000
 _STREAMED: Final = frozenset(Profile) - {
     Profile.UNARY,
     Profile.CALLERS,
@@ -293,7 +293,7 @@ class Session:
         offers = self.population.offers
         if offers is not None:
             with self.screen.phase("waiting for the rate cards to take effect"):
-                time.sleep(max(0.0, (offers.priced_from_ns - time.time_ns()) / _NS_PER_S))
+                time.sleep(max(0.0, (offers.priced_from_ns - time.time_ns()) / NS_PER_S))
 
     def _driver(
         self,

@@ -17,11 +17,9 @@ from tallystick.transport.node_pool import NodePool
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History
-from tallystick_ledger.ids import LedgerId, PrincipalId, UnitId
+from tallystick_ledger.ids import NS_PER_S, LedgerId, PrincipalId, UnitId
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_ledger.signing.keys import SigningKey
-
-_NS_PER_S = 1_000_000_000
 
 
 class ClientCore:
@@ -73,7 +71,7 @@ class ClientCore:
         """
         genesis, ledger_id = _read_ledger(ledger)
         signers = Signers(ledger_id, genesis, signer, read_key)
-        if genesis and valid_for_s * _NS_PER_S > genesis.max_lifetime_ns:
+        if genesis and valid_for_s * NS_PER_S > genesis.max_lifetime_ns:
             raise ConfigurationError(
                 f"valid_for_s is {valid_for_s:g}, which exceeds this ledger's maximum envelope "
                 "lifetime."

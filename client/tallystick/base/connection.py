@@ -41,7 +41,7 @@ from tallystick.transport.retry import TimeLeft
 from tallystick.transport.submitter import Submitter
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.ids import LedgerId, PrincipalId, TimestampNs
+from tallystick_ledger.ids import NS_PER_S, LedgerId, PrincipalId, TimestampNs
 from tallystick_ledger.records import Capture, Record, Release
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
@@ -49,7 +49,6 @@ from tallystick_proto.v1 import ledger_pb2
 if TYPE_CHECKING:
     import asyncio
 
-_NS_PER_S = 1_000_000_000
 _NO_DEADLINE = TimeLeft(None)
 # For drafts that only explain a rejection, so that they consume no real randomness.
 _FIXED_RANDOMNESS = Environment(random_bytes=lambda count: b"\x01" * count)
@@ -213,7 +212,7 @@ class Connection:
 
     def time_in(self, seconds: float) -> TimestampNs:
         """Returns the estimated log time `seconds` from now, in Unix nanoseconds."""
-        return TimestampNs(self._ledger_now_ns() + int(seconds * _NS_PER_S))
+        return TimestampNs(self._ledger_now_ns() + int(seconds * NS_PER_S))
 
     def within_s(self, deadline_s: float | None) -> float:
         return self.read_deadline_s if deadline_s is None else deadline_s

@@ -7,7 +7,7 @@ card, and prices them exactly as the ledger does.
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
 from tallystick.base.hold_renewal import HoldRenewer
@@ -32,12 +32,11 @@ from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import HoldId, TimestampNs
+from tallystick_ledger.ids import NS_PER_S, HoldId, TimestampNs
 from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage
 
 # Asks the payer to extend a hold; the payer may refuse, or add less.
 AskPayer: TypeAlias = Callable[[HoldId, int], Awaitable[None]]
-_NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -387,7 +386,7 @@ class Hold:
             self._upkeep.keep()
 
     def left_s(self) -> float:
-        return (self.expires_at_ns - self._connection.time_in(0)) / _NS_PER_S
+        return (self.expires_at_ns - self._connection.time_in(0)) / NS_PER_S
 
     async def prolong(self) -> None:
         """Extends the hold to expire one full lifetime from now."""

@@ -64,6 +64,7 @@ from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import connection_error, rpc_error
 from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick_ledger.ids import (
+    NS_PER_S,
     AccountId,
     ChannelId,
     HoldId,
@@ -84,7 +85,6 @@ from tallystick_proto.v1 import ledger_pb2
 
 _LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
 _LEAST_TOKEN_LIFE_S: Final = limits.READ_TOKEN_LIFETIME_S - limits.READ_TOKEN_REUSE_S
-_NS_PER_S = 1_000_000_000
 
 _Row = TypeVar("_Row", bound=Row)
 _HasRows = TypeVar(
@@ -434,7 +434,7 @@ class Reader:
                 failure: TallystickError = connection_error(str(error), error.advice)
             except grpc.aio.AioRpcError as error:
                 failure = rpc_error(error, node.address)
-                took_s = (self._environment.now_ns() - started_ns) / _NS_PER_S
+                took_s = (self._environment.now_ns() - started_ns) / NS_PER_S
                 if isinstance(failure, AccessDenied) and took_s > _LEAST_TOKEN_LIFE_S:
                     continue  # the clock stepped or the process was paused, so the token expired
                 if isinstance(failure, AccessDenied | ProtocolError):

@@ -12,7 +12,7 @@ import asyncio
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import Final, Generic
+from typing import Generic
 
 import grpc.aio
 
@@ -32,8 +32,7 @@ from tallystick.transport.submit_outcomes import (
     rpc_error,
 )
 from tallystick.transport.transfer_watch import SLOW_LINK
-
-_NS_PER_S: Final = 1_000_000_000
+from tallystick_ledger.ids import NS_PER_S
 
 
 class Delivery(ABC, Generic[Outcome]):
@@ -53,7 +52,7 @@ class Delivery(ABC, Generic[Outcome]):
         """Returns an envelope's deadline, in event loop time."""
         if deadline_s is None:
             left_ns = stored.valid_until_ns - self._environment.now_ns()
-            deadline_s = max(0.0, left_ns / _NS_PER_S) + limits.DECISION_MARGIN_S
+            deadline_s = max(0.0, left_ns / NS_PER_S) + limits.DECISION_MARGIN_S
         return asyncio.get_running_loop().time() + deadline_s
 
     @abstractmethod

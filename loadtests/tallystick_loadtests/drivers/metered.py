@@ -13,7 +13,7 @@ from typing import Final
 from tallystick import AsyncClient, Genesis, Hold, MandateId, Meter, TallystickError, Usage
 from tallystick_cluster.funded_principals import Population
 from tallystick_demo.data import TRACE_ROWS, load_usage
-from tallystick_ledger.ids import NO_ID
+from tallystick_ledger.ids import NO_ID, NS_PER_S
 from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.errors import WrongMoneyError
 from tallystick_loadtests.rate_card_setup import INPUT_PRICE, MODEL, OUTPUT_PRICE
@@ -25,7 +25,6 @@ HOLD_AMOUNT: Final = 1_000_000
 # A served call is paid after an outage of the ledger that is shorter than this.
 OUTAGE_S: Final = 300.0
 _PAUSE_AFTER_REFUSAL_S: Final = 0.05
-_NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass
@@ -65,7 +64,7 @@ class MeteredDriver:
             target.genesis,
             tls=target.ca_pem,
             signer=self._provider,
-            valid_for_s=min(OUTAGE_S, Genesis.decode(target.genesis).max_lifetime_ns / _NS_PER_S),
+            valid_for_s=min(OUTAGE_S, Genesis.decode(target.genesis).max_lifetime_ns / NS_PER_S),
             batch_captures=self.batch_captures,
         ) as client:
             before = await client.accounts.balance(self._revenue)

@@ -3,16 +3,16 @@
 from datetime import UTC, datetime
 from typing import Final
 
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_ledger.time_zones import DAY_NS
 
-_NS_PER_S: Final = 1_000_000_000
-_MAX_PRINTED_NS: Final = 253_402_300_799 * _NS_PER_S  # the end of year 9999
+_MAX_PRINTED_NS: Final = 253_402_300_799 * NS_PER_S  # the end of year 9999
 
 
 def skew(off_ns: int) -> str:
     side = "ahead of" if off_ns > 0 else "behind"
     return (
-        f"this node's clock is {abs(off_ns) / _NS_PER_S:.1f} s {side} the other nodes' clocks: "
+        f"this node's clock is {abs(off_ns) / NS_PER_S:.1f} s {side} the other nodes' clocks: "
         "this node avoids leadership"
     )
 
@@ -35,7 +35,7 @@ def leap(clock_ns: int, log_time_ns: int) -> str:
 
 
 def log_ahead(clock_ns: int, log_time_ns: int) -> str:
-    ahead_s = (log_time_ns - clock_ns) // _NS_PER_S
+    ahead_s = (log_time_ns - clock_ns) // NS_PER_S
     return (
         f"log time is {ahead_s} s ahead of the clocks, because they were wrong earlier, and is "
         f"frozen until {_rfc3339(log_time_ns)}: nothing expires until then, and clients that "
@@ -45,5 +45,5 @@ def log_ahead(clock_ns: int, log_time_ns: int) -> str:
 
 def _rfc3339(time_ns: int) -> str:
     """Formats a timestamp as RFC 3339 in UTC, clamped to the year 9999."""
-    moment = datetime.fromtimestamp(min(time_ns, _MAX_PRINTED_NS) // _NS_PER_S, UTC)
+    moment = datetime.fromtimestamp(min(time_ns, _MAX_PRINTED_NS) // NS_PER_S, UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")

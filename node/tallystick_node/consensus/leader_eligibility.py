@@ -27,11 +27,12 @@ the condition lasts.
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Protocol
 
 import structlog
 
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_ledger.records import NodeRole
 from tallystick_node.consensus import clock_messages
@@ -66,8 +67,6 @@ from tallystick_node.peers.health_probes import (
 )
 from tallystick_node.peers.wire import Refusal
 from tallystick_proto.clock import GuardedClock
-
-_NS_PER_S: Final = 1_000_000_000
 
 _log = structlog.get_logger(__name__)
 
@@ -343,7 +342,7 @@ class LeaderEligibility:
         """
         if not self._clocks.would_accept_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
             return False
-        ahead_s = (id_time_ns - self._clock_ns()) / _NS_PER_S
+        ahead_s = (id_time_ns - self._clock_ns()) / NS_PER_S
         detail = (
             f"timestamps in clients' envelope ids are {ahead_s:.1f} s ahead of this node's clock, "
             "but not of its peers' clocks: this node is giving up leadership"
@@ -571,7 +570,7 @@ class LeaderEligibility:
         self._candidate.transfer_leadership(avoid)
 
     def now(self) -> ClockReading:
-        return ClockReading(self._clock_ns(), int(self._monotonic_s() * _NS_PER_S))
+        return ClockReading(self._clock_ns(), int(self._monotonic_s() * NS_PER_S))
 
     def _raise_alarm(self, kind: AlarmKind, detail: str, about: int = 0) -> bool:
         """Raises an alarm unless it was raised recently, and returns whether it did.

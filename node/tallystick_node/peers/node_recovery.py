@@ -38,7 +38,7 @@ from tallystick_ledger.governance.node_recovery import (
     fingerprint,
 )
 from tallystick_ledger.governance.restore import encode_all
-from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.ids import NS_PER_S, PublicKey
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.limits import LISTEN_NS
@@ -47,9 +47,8 @@ from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.incarnations import Incarnations
 
 _STANDING: Final = struct.Struct("<I32s16sQQHI")
-_NS_PER_S: Final = 1_000_000_000
 # The allowed clock skew between operators and nodes.
-_TOLERANCE_NS: Final = 3600 * _NS_PER_S
+_TOLERANCE_NS: Final = 3600 * NS_PER_S
 
 BACK_UP: Final = "restore the ledger from a backup with `tallystick restore`"
 
@@ -216,7 +215,7 @@ class RecoveryHandler:
         response_ns = self._witness.last_response_ns(raft_id)
         rest_ns = max(response_ns, self._began_ns) + LISTEN_NS - self._witness.now().monotonic_ns
         if rest_ns > 0:
-            await asyncio.sleep(rest_ns / _NS_PER_S)
+            await asyncio.sleep(rest_ns / NS_PER_S)
         if self._witness.last_response_ns(raft_id) != response_ns:
             raise RecoveryRefusedError(f"node {raft_id} is still running, so it cannot be replaced")
 

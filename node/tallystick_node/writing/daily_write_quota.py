@@ -20,12 +20,12 @@ from typing import Final
 
 from tallystick_core import Admission, Kernel, WriteUsage
 
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.limits import MAX_BUDGETS
 
 _DAY_S: Final = 86_400
-_NS_PER_S: Final = 1_000_000_000
 _MAX_DAILY_BYTES: Final = 2**64 - 1
 _REVOKING_SCOPES: Final = frozenset({Scope.OWNER, Scope.OPERATE, Scope.NODE})
 # Keys with these scopes get an extra 1/16 of the quota.
@@ -76,4 +76,4 @@ class DailyWriteQuota:
         return row is not None and KeyRow.decode(row).scope in _REVOKING_SCOPES
 
     def _now_ns(self) -> int:
-        return int(self.clock_s() * _NS_PER_S)
+        return int(self.clock_s() * NS_PER_S)
