@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 from itertools import combinations
+from typing import Final
 
 from tallystick.cli.support.formatting import counted, moment, name_nodes
 from tallystick_admin.restore.advice import alternatives
@@ -11,6 +12,11 @@ from tallystick_ledger.records import NodeRole
 from tallystick_ledger.state_rows import NodeRow
 
 Lines = list[tuple[str, str]]
+
+FORK_WARNING: Final = (
+    "If the ledger of that plan has run, this restore loses its payments, and is a fork for its "
+    "clients"
+)
 
 
 def describe_plan(plan: Plan) -> tuple[dict[str, object], Lines]:
@@ -45,17 +51,15 @@ def describe_later_end(plan: Plan) -> str:
 
 
 def describe_replacement(old: Plan, new: Plan) -> str:
-    """Returns what it means that a signature has replaced a plan in progress, or ""."""
-    if old.stage in {Stage.NO_PLAN, Stage.CREATED}:
-        return ""
-    replaced = old.facts.decisions[-1]
-    if replaced.text == new.decisions[-1].text:
+    """Returns what it means that a signature has replaced another plan, or ""."""
+    facts, kept = old.facts, [each.text for each in new.decisions]
+    if not facts.decisions or (replaced := facts.decisions[-1]).text == kept[-1]:
         return ""
     text = "the earlier plan. Tell its signers, and stop and move aside any node created from it"
-    is_shorter = End.of(replaced).size < old.facts.end.size
-    if is_shorter and not check_signatures(replaced, old.facts.genesis).missing:
-        text += ". If its ledger has run, this restore is a fork for that ledger's clients"
-    return text
+    is_rival = replaced.text not in kept and End.of(replaced).size < facts.end.size
+    if is_rival and not check_signatures(replaced, facts.genesis).missing:  # even if it has expired
+        return f"{text}. {FORK_WARNING}"
+    return "" if old.stage in {Stage.NO_PLAN, Stage.CREATED} else text
 
 
 def _describe_parties(plan: Plan) -> tuple[dict[str, object], Lines]:

@@ -35,8 +35,8 @@ from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.recover import recover_node
 from tallystick_admin.restore.advice import alternatives, next_step
 from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
-from tallystick_admin.restore.outlook import describe_replacement
-from tallystick_admin.restore.plan import Stage, furthest_end
+from tallystick_admin.restore.outlook import FORK_WARNING, describe_replacement
+from tallystick_admin.restore.plan import End, Stage, furthest_end
 from tallystick_cluster import manage
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.port_reassignment import reassign_taken_ports
@@ -265,7 +265,8 @@ class _Restore:
         if self._fatal_damage:
             return "The backup's log is unusable, so the calls come only from the shop's own nodes."
         last = self._manifest.next_sequence - 1
-        open_plans = self._decisions[self._manifest.restore_count or 0 :]
+        reported = self._manifest.restore_count
+        open_plans = () if reported is None else self._decisions[reported:]
         signed = (furthest_end(each).last_sequence for each in open_plans)
         missing = max([self._reached.last_sequence, *signed]) - last
         text = f"The backup has the calls up to {moment(self._calls_until_ns)} (record {last:,})."
@@ -274,6 +275,8 @@ class _Restore:
             text += f" Damage to the backup has lost {loss}."
         if missing > 0:
             text += f" It once had {missing:,} more records: look for a newer copy of the backup."
+        if open_plans and (other := End.of(open_plans[-1]).last_sequence) < last:
+            text += f" A restore plan for record {other:,} was signed before. {FORK_WARNING}."
         if others := sorted(self._membership.members.keys() - self._local):
             restore = f"tallystick restore {shlex.quote(self._location)}"
             key = shlex.quote(str(self._shop.operator_key_file))

@@ -6,6 +6,7 @@ import pytest
 from tests.admin.restore_model.paper_world import GENESIS, PaperWorld, member, operator
 from tests.admin.restore_model.story import DECIDE, printed_command
 
+from tallystick_admin.restore.outlook import describe_replacement
 from tallystick_admin.restore.plan import Stage
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.restore_terms import NodeList, node_lists, sign_term
@@ -145,3 +146,14 @@ def test_a_decision_does_not_create_all_nodes_twice(world):
         world.says(1, nodes)
     assert "would not notice" in world.says(1, "node-3", fails=True)
     assert "needs 1 more operator" in world.says(3, DECIDE)
+
+
+def test_an_expired_plan_whose_ledger_may_have_run_is_not_dropped_silently(world):
+    world.pay_and_back_up(3)
+    for party in (1, 2):
+        world.says(party, DECIDE)
+    world.send_plan(1, 3)
+    world.let_plans_expire()
+    found = world.plan(3)
+    assert world.run(3, DECIDE)[0]
+    assert "is a fork" in describe_replacement(found, world.plan(3))
