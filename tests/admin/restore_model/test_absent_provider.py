@@ -34,6 +34,13 @@ def released(world, line):
     return done.returncode, done.stdout + done.stderr
 
 
+def saves_later_checkpoint(world):
+    """A node's newest checkpoint can be a second old, and so lie within the backup."""
+    world.must(1, "checkpoint log.note")
+    size = int((world.home(1) / "log.note").read_text().splitlines()[1])
+    return size > Backup(world.home(1) / "backup").contents.tree.size
+
+
 def why_it_exits(world):
     world.start(3)
     assert world.processes[3].wait(120)
@@ -59,8 +66,8 @@ def test_two_of_three_restore_and_the_third_enters_only_by_recovery(tmp_path):
             world.must(1, line)
         world.must(1, "account open alice --unit USD")
         world.pay_and_back_up(1)
-        for line in (PAY, "checkpoint log.note"):
-            world.must(1, line)
+        world.must(1, PAY)
+        until(lambda: saves_later_checkpoint(world), "a checkpoint with the payment")
         world.close()
         third = world.home(3) / "node-3"
         old = third.rename(tmp_path / "old")
