@@ -150,6 +150,14 @@ class Node:
 
     # -- lifecycle -------------------------------------------------------------------------------
 
+    def _open_store(self) -> None:
+        """Opens and locks the store, and refuses to go on if a restore has excluded this node."""
+        self.store = Store.open(
+            self.config.directory / DATABASE_DIRECTORY, self.identity, database=self._rows
+        )
+        check_replaced(self.config.directory)  # only now: it needs the store's lock
+        check_not_absent(self.identity, self.store.recovery)
+
     async def start(self, on_open: Callable[[Store], Awaitable[None]] | None = None) -> None:
         """Opens the store, calls `on_open`, replays the log, and starts Raft and the services."""
         loop = asyncio.get_running_loop()
@@ -244,14 +252,6 @@ class Node:
     def _recovered_membership(self) -> Membership:
         """Returns the membership in the state rebuilt at startup."""
         return self.config.membership(self.genesis, self.kernel.nodes())
-
-    def _open_store(self) -> None:
-        """Opens and locks the store, and refuses to go on if a restore has excluded this node."""
-        self.store = Store.open(
-            self.config.directory / DATABASE_DIRECTORY, self.identity, database=self._rows
-        )
-        check_replaced(self.config.directory)  # only now: it needs the store's lock
-        check_not_absent(self.identity, self.store.recovery)
 
     def _warn_of_unknown_nodes(self) -> None:
         """Warns about configured nodes and addresses that the ledger does not have."""
