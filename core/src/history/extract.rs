@@ -58,6 +58,7 @@ pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, ExtractErro
 /// A parsed block, indexed for lookup by sequence number.
 pub(super) struct Block<'a> {
     pub first: u64,
+    #[cfg_attr(not(feature = "python"), allow(dead_code))] // only `rows` reads it
     pub timestamp_ns: u64,
     record_count: u32,
     pub envelopes: Vec<BlockEnvelope<'a>>,
