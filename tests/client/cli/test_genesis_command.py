@@ -41,7 +41,7 @@ def test_genesis_template_honors_all_options(run: Run) -> None:
         ("--quorum", "2"),
         ("--max-lifetime-s", "0"),
         ("--origin", "A"),
-        ("--rules", "4"),
+        ("--rules", "5"),
         ("--reference-days", "0"),
     ],
 )
