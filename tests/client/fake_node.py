@@ -38,7 +38,7 @@ from tallystick_ledger.ids import (
     TimestampNs,
     id_time_ns,
 )
-from tallystick_ledger.rules import NEWEST
+from tallystick_ledger.rules import DEFAULT, NEWEST
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.digest import digest
@@ -118,7 +118,7 @@ class Committed:
 def make_genesis(
     node_count: int = 3,
     max_lifetime_ns: int = 600_000_000_000,
-    rules_version: int = NEWEST,
+    rules_version: int = DEFAULT,
 ) -> Genesis:
     nodes = [
         GenesisNode(raft_id, bytes([raft_id]) * 32, _key(10 + raft_id), _key(20 + raft_id))

@@ -123,9 +123,7 @@ def test_blocking_client_supports_core_payment_operations(shop: tuple[Market, Cl
     with pytest.raises(errors.InsufficientFunds):
         client.payments.transfer(market.payer_account, market.payee_account, 10**9)
     assert client.send(_transfer(market)).ok
-    assert client.accounts.balance(market.payer_account) == client.accounts.balance(
-        market.payer_account
-    )
+    assert client.accounts.balance(market.payer_account) == client.balance(market.payer_account)
     newest = next(client.history(market.payer_account))
     assert client.history.page(market.payer_account).records[0] == newest
     with client.stream() as stream:
@@ -200,13 +198,11 @@ async def test_subclass_can_override_a_callable_method_group(
 async def test_mocks_enforce_client_method_signatures() -> None:
     client = create_autospec(AsyncClient, instance=True)
     client.transfer.return_value = client.cards.return_value = 1
-    assert (
-        await client.payments.transfer("mine", "theirs", 5) == await client.cards(owner="shop") == 1
-    )
+    assert await client.transfer("mine", "theirs", 5) == await client.cards(owner="shop") == 1
     await client.accounts.open("usd")
     await client.cards.end("card")
     with pytest.raises(TypeError):
-        client.payments.transfer("mine", "theirs")
+        client.transfer("mine", "theirs")
 
 
 def _transfer(market: Market) -> Transfer:

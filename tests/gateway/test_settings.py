@@ -21,6 +21,7 @@ ROUTE = {
     "cap_field": "max_tokens",
     "context_length": 7,
     "max_input": 6,
+    "default_output": 5,
     "listed_as": "",
     "recount": "charge",
     "hidden_reasoning": True,
