@@ -106,4 +106,4 @@ async def test_amount_strings_require_explicit_conversion(
         market.client.write_amount(5, market.unit)
     amount = "5 TOKEN"
     with pytest.raises(TypeError, match="an amount must be an int"):
-        await client.payments.transfer("payer.token", market.payee_account, amount)  # type: ignore[arg-type]
+        await client.payments.transfer("payer.token", market.payee_account, amount)

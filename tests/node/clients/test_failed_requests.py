@@ -125,7 +125,7 @@ async def test_panic_in_admission_fails_only_the_message_that_caused_it(world, m
             raise PanicException
         return world.node.kernel.admit(messages, now_ns)
 
-    monkeypatch.setattr(world.node.verifier, "_kernel", Mock(admit=admit))
+    monkeypatch.setattr(world.node.verifier, "kernel", Mock(wraps=world.node.kernel, admit=admit))
     pipeline, before = world.node.pipeline, alarms(world)
     batch = await asyncio.gather(pipeline.submit(b"bad", "b"), pipeline.submit(world.payment, "c"))
     assert [each.outcomes[0] for each in batch] == [Code.UNAVAILABLE, Code.DUPLICATE]

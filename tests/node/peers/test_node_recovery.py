@@ -303,7 +303,8 @@ async def test_recovery_requires_quorum_of_active_operators(node: Node) -> None:
     revoked = node.offices.pop(PublicKey(SECOND.public_key))
     await refused(node.recoveries.handle_request(2, signed(recovery)), why)
     node.offices[SECOND.public_key] = revoked
-    forged = signed(recovery)[:-1] + b"\0"
+    genuine = signed(recovery)
+    forged = genuine[:-1] + bytes([genuine[-1] ^ 1])
     await refused(node.recoveries.handle_request(2, forged), why)
     await refused(node.recoveries.handle_request(2, b"anything"), "invalid (signed|node) recovery")
     node.quorum = 3
