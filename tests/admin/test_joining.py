@@ -130,6 +130,7 @@ def test_one_of_two_operators_cannot_admit_a_node(changeable: Nodes, provider: P
         "raft_id": 4,
         "addresses": f"{provider.peer} {provider.client}",
         "missing_signatures": 1,
+        "waiting": [],
     }
     sent.write_text((provider.node / JOINING_FILE).read_text())
     provider.start()
