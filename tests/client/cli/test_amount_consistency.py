@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, run
-from tests.client.fake_node import FakeCluster
+from tests.client.cli.command_line import Run, cluster_in, run
+from tests.client.fake_node import FakeCluster, make_genesis
 from tests.client.spelled_amounts import spelled
 
 from tallystick import Client
@@ -23,13 +23,13 @@ from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
 from tallystick.off_ledger.vouchers import Voucher
 from tallystick.texts.amounts import format_amount
-from tallystick_ledger import limits
+from tallystick_ledger import limits, rules
 from tallystick_ledger.ids import Amount, CardId, ClaimId, TimestampNs
 from tallystick_ledger.records import NameKind, Price
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, ClaimRow, ClaimStatus
 
-__all__ = ["cluster", "run"]
+__all__ = ["run"]
 
 SYMBOL_CHARACTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
 PLENTY = 10**30
@@ -37,6 +37,12 @@ CHARGED = 10**15
 # Placeholders in a command line.
 AMOUNT, QUOTED = "AMOUNT", "'AMOUNT'"
 WORD = re.compile("'AMOUNT'|[A-Z][A-Z-]+")
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[FakeCluster]:
+    with cluster_in(tmp_path, make_genesis(rules_version=rules.NEWEST)) as made:
+        yield made
 
 
 @dataclass
