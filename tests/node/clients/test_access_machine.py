@@ -506,7 +506,7 @@ def ever_fresh(_token: ReadToken, _now_ns: int) -> None:
     [
         (gates, "look_up_reader", ever_good, "not StatusCode.UNAUTHENTICATED"),
         (ReadToken, "check_time", ever_fresh, "not StatusCode.UNAUTHENTICATED"),
-        (gates, "signature_is_valid", lambda *_: True, "not StatusCode.UNAUTHENTICATED"),
+        (gates, "_is_signed", lambda *_: True, "not StatusCode.UNAUTHENTICATED"),
         (access, "_OF_ACCOUNTS", frozenset(Scope), "not StatusCode.PERMISSION_DENIED"),
         (access.ReaderView, "_principal_filter", sees_all, "(GetAccounts|GetHolds|ListRecords): "),
         (access, "may_read_envelope", lambda *_: True, "GetEnvelope: "),
