@@ -43,6 +43,8 @@ class SwarmClient:
         """`refresh` returns the present nodes and CAs, given the address of a further node."""
         self._sleep, self._refresh = sleep, refresh
         self._refreshed_s = -math.inf
+        self._refresh_began_s = math.inf  # while none runs
+        self._refreshes_s = 0.0  # the duration of all that have ended
         self._last_hint = target.endpoints[0]
         self._use(target)
 
@@ -55,12 +57,18 @@ class SwarmClient:
         """Looks for new nodes and CAs. Only one user does, while the others keep retrying."""
         if self._refresh is None or time.perf_counter() < self._refreshed_s + _REFRESH_EVERY_S:
             return
-        self._refreshed_s = math.inf
+        self._refreshed_s, self._refresh_began_s = math.inf, time.perf_counter()
         try:
             if (target := self._refresh(self._last_hint)) != self._target:
                 self._use(target)
         finally:
             self._refreshed_s = time.perf_counter()
+            self._refreshes_s += self._refreshed_s - self._refresh_began_s
+            self._refresh_began_s = math.inf
+
+    def _retry_clock_s(self) -> float:
+        """A clock that stops for all users during a refresh, which may be what they wait for."""
+        return min(time.perf_counter(), self._refresh_began_s) - self._refreshes_s
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
         """Submits a message, retrying for up to `PATIENCE_S`, and returns the response.
@@ -68,7 +76,7 @@ class SwarmClient:
         Raises:
             NotAcceptedError: Any part of the message was rejected, or the retries timed out.
         """
-        give_up_s = time.perf_counter() + PATIENCE_S
+        give_up_s = self._retry_clock_s() + PATIENCE_S
         while True:
             address = self._leader.address
             hint = None
@@ -82,14 +90,12 @@ class SwarmClient:
                     return _require_accepted(answer)
                 reason, hint = code.name, answer.leader
                 self._last_hint = (hint and hint.address) or self._last_hint
-            if time.perf_counter() > give_up_s:
+            if self._retry_clock_s() > give_up_s:
                 raise NoAnswerError(reason)
             if self._leader.address == address:  # no other user has switched nodes yet
                 self._sleep(self._leader.on_failure(hint))
             if hint is None:
-                began_s = time.perf_counter()
                 self._follow_changes()
-                give_up_s += time.perf_counter() - began_s
 
     def _stub_for(self, address: str) -> Submit:
         if address not in self._submits:
