@@ -11,7 +11,9 @@ from tests.simulator import founding, ledger
 from tests.simulator.simulation import Simulation
 
 import tallystick as ts
+from tallystick import limits
 from tallystick.base import connection
+from tallystick.resources.accounts import Accounts
 from tallystick_ledger.genesis import Caps, Genesis
 from tallystick_ledger.proofs import merkle
 
@@ -110,6 +112,7 @@ def test_only_the_payees_new_holds_are_refused_until_its_envelopes_expire(founde
             await provider.reserve(idempotency_key=3, replay=True)
 
         assert (await provider.reserve(idempotency_key=1, replay=True)).id == first.id
+        await client.holds.serve(second.id, 100, sizing=ts.WorstCase(), ask_payer=None)
         await first.capture(1)
         await client.holds.serve(first.id, 100, sizing=ts.WorstCase(), ask_payer=None)
         await first.extend(1)
@@ -159,19 +162,44 @@ def test_a_flood_of_holds_does_not_stop_their_payee(founded):
     run(founded, scene)
 
 
-def test_the_daily_log_quota_refuses_holds_too(founded):
+@pytest.fixture
+def daily_log_nearly_used_up(monkeypatch):
     async def nearly_used_up(*arguments):
         quotas = await read_quotas(*arguments)
         return replace(quotas, daily_log_bytes=ts.Quota(used=95 << 20, limit=100 << 20))
 
+    read_quotas = connection.read_quotas
+    monkeypatch.setattr(connection, "read_quotas", nearly_used_up)
+
+
+@pytest.mark.usefixtures("daily_log_nearly_used_up")
+@pytest.mark.parametrize("denial", [ts.AccessDenied, ts.ProtocolError])
+def test_the_daily_log_quota_refuses_holds_until_it_stays_unreadable(founded, denial):
     async def scene(simulation):
         provider = await Provider.open(simulation)
         with pytest.raises(ts.PayeeOverloaded, match="daily_log_bytes"):
             await provider.reserve()
+        with patch.object(connection, "read_quotas", side_effect=denial("Refused.")):
+            await simulation.sleep(1)
+            with pytest.raises(ts.PayeeOverloaded):
+                await provider.reserve()
+            await simulation.sleep(limits.QUOTAS_UNREADABLE_S)
+            assert (await provider.reserve()).is_open
 
-    read_quotas = connection.read_quotas
-    with patch.object(connection, "read_quotas", nearly_used_up):
-        run(founded, scene)
+    run(founded, scene)
+
+
+@pytest.mark.usefixtures("daily_log_nearly_used_up")
+def test_a_client_recognizes_its_own_account_after_a_denied_read(founded):
+    async def scene(simulation):
+        provider = await Provider.open(simulation)
+        with patch.object(Accounts, "get", side_effect=ts.AccessDenied("The token has expired.")):
+            assert (await provider.reserve(payee=None)).is_open
+        await simulation.sleep(limits.QUOTAS_UNREADABLE_S)
+        with pytest.raises(ts.PayeeOverloaded):
+            await provider.reserve(payee=None)
+
+    run(founded, scene)
 
 
 def test_a_proof_shows_no_neighbors_account_or_amount(founded):

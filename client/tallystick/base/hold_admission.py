@@ -15,7 +15,7 @@ are rare far from a quota, and frequent near it. Captures, releases and extensio
 |---|---|
 | shows a surplus | is placed |
 | shows none | raises `PayeeOverloaded` |
-| is not supported, or not allowed for the key | is placed unchecked |
+| is not supported or not allowed | is judged by a surplus of the last minute, or else placed |
 | fails | is placed if the last surplus covers it or none is known; else raises the read's error |
 """
 
@@ -68,6 +68,7 @@ class _Payee:
         surplus: The last surplus that was read, less the holds admitted since.
         reread_below: The surplus at which the next hold waits for another read.
         quota: The name of the quota with the least surplus.
+        read_at_s: When the last successful read ended.
         refresh_at_s: From this time, a hold starts a read in the background.
         valid_until_s: From this time, a hold waits for a read.
         failure: The last read's error, if it has failed.
@@ -81,6 +82,7 @@ class _Payee:
     surplus: float = math.inf
     reread_below: float = -math.inf
     quota: str = _ENVELOPES
+    read_at_s: float = -math.inf
     refresh_at_s: float = -math.inf
     valid_until_s: float = -math.inf
     failure: TallystickError | None = None
@@ -186,6 +188,9 @@ class HoldAdmission:
         payee.admitted_count += 1
         return payee
 
+    def has_admitted(self, hold: HoldId) -> bool:
+        return hold in self._holds
+
     def on_extended(self, hold: HoldId, expires_at_ns: int) -> None:
         if admitted := self._holds.get(hold):
             admitted.expires_at_ns = max(admitted.expires_at_ns, expires_at_ns)
@@ -213,14 +218,17 @@ class HoldAdmission:
         return payee.read
 
     async def _read(self, payee: _Payee, signer: Signer) -> None:
+        loop = asyncio.get_running_loop()
         self._forget_expired()
         # The response may lack the holds that are being placed, now or during the read.
         placed_count, earlier_count = payee.open_count, payee.admitted_count - payee.placing_count
         try:
             quotas = await self._read_quotas(signer)
         except (ProtocolError, AccessDenied):
-            payee.surplus, payee.reread_below, payee.failure = math.inf, -math.inf, None
-            valid_s = limits.QUOTAS_UNREADABLE_S
+            payee.reread_below, payee.failure = -math.inf, None
+            valid_s = limits.QUOTAS_MIN_VALID_S  # a token may have expired, or one node be older
+            if loop.time() > payee.read_at_s + limits.QUOTAS_UNREADABLE_S:
+                payee.surplus, valid_s = math.inf, limits.QUOTAS_UNREADABLE_S
         except TallystickError as error:
             payee.reread_below, payee.failure = -math.inf, error
             valid_s = limits.QUOTAS_MIN_VALID_S
@@ -228,11 +236,11 @@ class HoldAdmission:
             # Another process may have closed some of the holds that this one has placed.
             own_count = min(placed_count, quotas.incoming_holds)
             payee.update(quotas, own_count + payee.admitted_count - earlier_count)
-            payee.failure = None
+            payee.failure, payee.read_at_s = None, loop.time()
             valid_s = max(limits.QUOTAS_MIN_VALID_S, payee.surplus / limits.FASTEST_ENVELOPES_PER_S)
         finally:
             payee.read = None
-        now_s = asyncio.get_running_loop().time()
+        now_s = loop.time()
         payee.refresh_at_s, payee.valid_until_s = now_s + valid_s / 4, now_s + valid_s
 
     def _forget_expired(self) -> None:

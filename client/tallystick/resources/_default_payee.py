@@ -1,5 +1,7 @@
 """Recognizes a hold that is placed without `payee=`, but whose payee is the client's own signer."""
 
+import asyncio
+import math
 from functools import partial
 
 from tallystick import limits
@@ -18,6 +20,7 @@ class DefaultPayee:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._is_own: dict[AccountId, bool] = {}
+        self._denied_until_s = -math.inf  # in event loop time
 
     async def find(self, request: HoldRequest, time: TimeLeft) -> Signer | None:
         """Returns the default signer if another principal places this hold for it."""
@@ -32,6 +35,9 @@ class DefaultPayee:
     async def _owns(self, signer: Signer, account: AccountId, time: TimeLeft) -> bool:
         if account in self._is_own:
             return self._is_own[account]
+        now_s = asyncio.get_running_loop().time()
+        if now_s < self._denied_until_s:
+            return False
         timeout_s = limits.QUOTAS_DEADLINE_S
         if time.left_s is not None:
             timeout_s = min(timeout_s, time.left_s / 2)
@@ -39,7 +45,8 @@ class DefaultPayee:
         try:
             row = await self._connection.shared_read(("account", account), read, signer, timeout_s)
         except AccessDenied:
-            row = None
+            self._denied_until_s = now_s + limits.QUOTAS_UNREADABLE_S
+            return False
         except TallystickError:  # placing the hold reports an outage
             return False
         if len(self._is_own) >= limits.MAX_PAYEE_ACCOUNTS:

@@ -335,13 +335,14 @@ class Holds(Resource):
         )
         made.sized_by(sizing, max(ceiling, row.maximum))
         made.captured_before(row.captured)
-        if row.captured:  # its work has begun
+        admission = self._connection.hold_admission
+        if row.captured or admission.has_admitted(hold):  # its work has begun
             return made
 
         async def existing() -> Hold:
             return made
 
-        return await self._connection.hold_admission.admit(payee, existing, TimeLeft(deadline_s))
+        return await admission.admit(payee, existing, TimeLeft(deadline_s))
 
     async def check_capacity(
         self, *, signer: Signer | None = None, deadline_s: float | None = None
