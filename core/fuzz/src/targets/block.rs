@@ -10,7 +10,7 @@
 use tallystick_core::format::limits::{
     BLOCK_HEADER_BYTES, BLOCK_MAGIC, EFFECT_BYTES, FORMAT_VERSION, RESULT_BYTES,
 };
-use tallystick_core::format::u64_at;
+use tallystick_core::format::{u16_at, u64_at, FOURTH};
 use tallystick_core::verify::{check_block, BlockContext, InForce};
 
 use crate::repair::{count, Repair};
@@ -85,7 +85,12 @@ fn judge(block: &[u8], story: &Story, moment: &Moment) {
     let applied = match kernel.apply_citing(block, &story.postings.of(block)) {
         Ok(applied) => applied,
         Err(why) => {
-            assert!(checked.is_err(), "checked, but not applied: {why}");
+            // Only the state shows whether the operators in office have approved an upgrade.
+            let is_upgrade = || u16_at(block, 6) >= FOURTH.max(moment.rules_version + 1);
+            assert!(
+                checked.is_err() || is_upgrade(),
+                "checked, but not applied: {why}"
+            );
             assert!(
                 kernel.checkpoint(17) == moment.checkpoint,
                 "refused, but not as it was"

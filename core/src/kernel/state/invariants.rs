@@ -62,7 +62,9 @@ impl State {
         let mut sums: Vec<Total> = by_slot(&self.units);
         for account in self.accounts.rows() {
             sums[account.unit as usize].add(account.credit_granted());
-            if account.is(account_flag::CLOSED) && account.use_of_credit() > 0 {
+            // The rows of a damaged snapshot can overflow.
+            let used = account.debits_posted.saturating_add(account.debits_pending);
+            if account.is(account_flag::CLOSED) && used > account.credits_posted {
                 problems.push("a closed account uses credit".to_owned());
             }
         }
