@@ -167,7 +167,9 @@ def _check_healthy(prometheus: Prometheus) -> None:
     used.remove("tallystick_gateway_count_ratio")  # needs a tokenizer: see tests/real/test_hub.py
     assert used <= set(prometheus.get("label/__name__/values"))
     assert prometheus.query("sum(increase(tallystick_gateway_tokens_total[1m])) > 0")
-    assert prometheus.query('last_over_time(ALERTS{alertstate="firing"}[10m])') == []
+    # Any steady load would fill these small disks within days.
+    unexpected = 'ALERTS{alertstate="firing", alertname!="TallystickDiskFilling"}'
+    assert prometheus.query(f"last_over_time({unexpected}[10m])") == []
 
 
 def _check_faults(prometheus: Prometheus, nodes: Nodes, back_up: tuple[object, ...]) -> None:
@@ -178,7 +180,7 @@ def _check_faults(prometheus: Prometheus, nodes: Nodes, back_up: tuple[object, .
         until(lambda: others() == set(expected), f"only {expected} fire")
 
     # The gateway has stopped, and a node that is alone for long enough raises an alarm.
-    side_effects = {"GatewayDown", "Alarm"}
+    side_effects = {"GatewayDown", "Alarm", "DiskFilling"}
     first, second, third = (each.metrics for each in nodes.layout.nodes)
     filler = nodes.directory(1) / "filler"
     with filler.open("wb") as file:

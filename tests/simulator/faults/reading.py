@@ -61,7 +61,7 @@ def reads_share_a_question_under_way(patch: pytest.MonkeyPatch) -> None:
         if not batcher._rounds:
             return await read_index(batcher)
         read = asyncio.get_running_loop().create_future()
-        batcher._rounds[max(batcher._rounds)].append(read)
+        batcher._rounds[max(batcher._rounds)].append((read, float("inf")))
         return await read
 
     patch.setattr(ReadBatcher, "read_index", share)
