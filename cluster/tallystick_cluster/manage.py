@@ -41,8 +41,10 @@ LOG_TAIL_BYTES: Final = 2_000
 _REASON: Final = re.compile(r"tallystick node(?: stops)?: (?P<why>.+)")
 # Matches the progress events of a start (tallystick_node's applying/replay.py).
 _LOADING: Final = re.compile("loading the snapshot|snapshot loaded|replaying the log")
-# A node rate-limits digests of a large state.
-DIGEST_TIMEOUT_S: Final = 30.0
+# A node rate-limits digests, and needs several seconds for each million recent calls.
+DIGEST_TIMEOUT_S: Final = 900.0
+# A node that gives no plain status within this time is not asked for its digest.
+_RESPONSE_TIMEOUT_S: Final = 30.0
 # Half the maximum that nodes accept, to allow for clock skew.
 TOKEN_LIFETIME_NS: Final = 30_000_000_000
 STOP_TIMEOUT_S: Final = 30.0
@@ -225,7 +227,10 @@ def node_states(
         process = process_of(layout, node.raft_id)
         status = None
         if process is not None:
-            status = ask_status(layout, node.client, with_digest=with_digest, timeout_s=timeout_s)
+            first_s = min(timeout_s, _RESPONSE_TIMEOUT_S) if with_digest else timeout_s
+            status = ask_status(layout, node.client, timeout_s=first_s)
+        if status is not None and with_digest:
+            status = ask_status(layout, node.client, with_digest=True, timeout_s=timeout_s)
         pid = None if process is None else process.pid
         states.append(NodeState(node.raft_id, node.client, pid, status))
     return states
