@@ -109,6 +109,17 @@ def select(release: Path, paths: Sequence[str], *, keeps_internal: bool) -> list
     return modules
 
 
+def adapt_fixtures(release: Path, version: str) -> None:
+    """Updates the internals that shared fixtures use, so that their tests still run."""
+    edits = tomllib.loads(DIFFERENCES.read_text(encoding="utf-8"))["fixtures"]
+    for edit in edits.get(version, []):
+        file = release / edit["file"]
+        source = file.read_text(encoding="utf-8")
+        assert not file.name.startswith("test_"), f"{edit} changes a test"
+        assert edit["old"] in source, f"{edit} does not apply"
+        file.write_text(source.replace(edit["old"], edit["new"]), encoding="utf-8")
+
+
 def read_differences(version: str) -> dict[str, str]:
     """Returns the kind of each known difference, by the name of its test or module."""
     entries = tomllib.loads(DIFFERENCES.read_text(encoding="utf-8")).get(version, [])
@@ -155,6 +166,7 @@ def main() -> int:
         # Each package lies one folder down, so Python finds only the release's tests there.
         release, report = Path(folder), Path(folder, "report.xml")
         programs.extract(programs.RELEASES[options.release], release)
+        adapt_fixtures(release, options.release)
         if not (modules := select(release, options.only, keeps_internal=options.internal)):
             parser.error("these paths have no test that uses only public names")
         command = [sys.executable, "-m", "pytest", "-m", MARKERS, "--test-set=ci"]
