@@ -213,6 +213,10 @@ WORKER_STATUS_LIFE_S: Final = 60
 UPGRADE_WATCH_S: Final = 2.5
 # How often a gateway notes its time. Its other processes accept a lasting jump this much later.
 SHARE_CLOCK_EVERY_S: Final = 1.0
+# All holds expire when a lasting jump of the clock is accepted. So long before that, new paid calls
+# are refused, and running calls are ended and charged.
+REFUSE_BEFORE_JUMP_S: Final = 180.0
+END_CALLS_BEFORE_JUMP_S: Final = 90.0
 # How often servers are probed and rate cards read for the console. The result is large, so it is
 # rarely written unless it changes.
 CATALOG_REFRESH_S: Final = 15.0

@@ -30,7 +30,9 @@ DAY_S = 86_400
 _WITH_FREQUENT_CHECKS = """
 from tallystick.cli import main
 from tallystick_cluster.shop import limits
+from tallystick_gateway import limits as gateway_limits
 from tallystick_gateway.monitoring import expiry_scan
+gateway_limits.KEEP_ALIVE_S = 1.0
 limits.NODE_CHECK_EVERY_S = limits.HEARTBEAT_EVERY_S = expiry_scan.EVERY_S = 1.0
 main()
 """
@@ -108,17 +110,26 @@ class ShiftedShop:
     def follow(self, advice):
         self.run(re.search("`tallystick ([^`]*)`", str(advice))[1])
 
-    def sell(self):
-        """Makes a call, and returns its cost, or 0 if it is refused."""
-        reply = httpx.post(
+    def call(self, **fields):
+        """Returns a context manager for the response to a call."""
+        return httpx.stream(
+            "POST",
             f"http://{self._address}/v1/chat/completions",
-            json={"model": self._model, "messages": HELLO},
+            json={"model": self._model, "messages": HELLO, "max_tokens": 5, **fields},
             headers={"x-api-key": self._api_key},
             trust_env=False,
             verify=False,
             timeout=60,
         )
+
+    def sell(self):
+        """Makes a call, and returns its cost, or 0 if it is refused."""
+        with self.call() as reply:
+            reply.read()
         return Decimal(reply.headers.get("x-tallystick-cost", "0").split()[0])
+
+    def available(self):
+        return Decimal(json.loads(self.run("gateway customer show ann --json"))["available"])
 
     def database(self):
         return closing(Database(self.shop.gateway, now_ns=self.now_ns))

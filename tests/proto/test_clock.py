@@ -44,6 +44,15 @@ def test_a_step_is_accepted_once_it_has_itself_lasted_ten_minutes():
     assert machine.error(9 * DAY, 601) == 0
 
 
+def test_the_acceptance_of_a_jump_is_announced_until_the_jump_ends():
+    for last in (0, 2 * DAY):
+        machine, announced = Machine(), []
+        for error, after_s in zip((0, *[2 * DAY] * 3, last), (0, 0, 540, 1, 60), strict=True):
+            machine.error(error, after_s)
+            announced.append(machine.clock.accepts_jump_within(60))
+        assert announced == [False, False, False, True, False]
+
+
 @pytest.mark.parametrize("step", [DAY, SECOND, -SECOND, -400 * DAY])
 def test_small_and_backward_steps_apply_at_once(step):
     assert Machine().error(step) == step

@@ -24,6 +24,7 @@ from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.billing.settlement import Settlement
 from tallystick_gateway.errors import JournalFull
+from tallystick_proto.clock import PROCESS_CLOCK
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 
@@ -75,6 +76,11 @@ class Hold:
         # The smallest extension that was refused. A refusal is a record, so none is repeated.
         self._refused = inf if self.payer.signer or self.payer.mandate else 0
         self._most: Callable[[], float] = lambda: inf
+
+    def is_expiring(self, now: float) -> bool:
+        """Returns whether the call must end at this loop time, while it can still be charged."""
+        is_jump_due = PROCESS_CLOCK.accepts_jump_within(limits.END_CALLS_BEFORE_JUMP_S)
+        return is_jump_due or now >= self.serve_until
 
     def limit_growth(self, max_cost: int, believed: Callable[[], int]) -> None:
         """Bounds a joined provider's hold. `believed` prices the longest believable prompt."""
@@ -182,6 +188,9 @@ class NoHold:
     id = b""
     serve_until = inf
     recorded = None
+
+    def is_expiring(self, _: float) -> bool:
+        return False
 
     def cost(self, _: Usage) -> int:
         return 0

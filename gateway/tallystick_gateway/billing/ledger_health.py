@@ -25,6 +25,7 @@ from tallystick import (
 from tallystick.profile import load_profile
 from tallystick_gateway import limits
 from tallystick_gateway.errors import Throttled
+from tallystick_proto.clock import PROCESS_CLOCK
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _Callback = Callable[[], Awaitable[None]]
@@ -95,6 +96,8 @@ class LedgerHealth:
         """Raises ConnectionFailed or Throttled if this signer's envelope should not be sent."""
         if self.is_unreachable:
             raise ConnectionFailed("The ledger is unreachable.")
+        if PROCESS_CLOCK.accepts_jump_within(limits.REFUSE_BEFORE_JUMP_S):
+            raise ConnectionFailed("Payments wait until the jump of the clock is accepted.")
         left_s = self._throttled.get(signer, -inf) - asyncio.get_running_loop().time()
         if left_s > 0:
             raise Throttled(left_s)

@@ -521,10 +521,10 @@ class Relay:
         is_blocked = self._responder.is_blocked
         if is_blocked:  # the client is slow, not the server
             self._read_at = self.written_at = now
-        due = [self._read_at + timeout_s, self._call.hold.serve_until]
+        due = [self._read_at + timeout_s, self._call.hold.serve_until, now + limits.KEEP_ALIVE_S]
         if now >= due[0]:
             self.abort(_timeout_error(f"The model server sent nothing for {timeout_s:g} s."))
-        elif now >= due[1]:
+        elif self._call.hold.is_expiring(now):
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
         if self._progress is _AttemptState.TENTATIVE and not (
             self._has_left or self._reader.has_begun
@@ -543,7 +543,7 @@ class Relay:
                 self.written_at = now
                 self._keep_alive = self._loop.create_task(self._send_keep_alive())
             due.append(self.written_at + limits.KEEP_ALIVE_S)
-        wake_at = min((each for each in due if each > now), default=now + limits.KEEP_ALIVE_S)
+        wake_at = min(each for each in due if each > now)
         self._timer = self._loop.call_at(wake_at + _TIMER_SLACK_S, self._check_timeouts)
 
 

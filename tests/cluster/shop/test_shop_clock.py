@@ -1,11 +1,11 @@
 """A real shop whose clock jumps, and a shop that grows old."""
 
-import json
 import shutil
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from decimal import Decimal
+from itertools import islice
 
 import pytest
 from tests.cluster.shifted_shop import DAY_S, ShiftedShop
@@ -14,8 +14,10 @@ from tests.console.conftest import eventually
 from tallystick import Client, ReferenceUsed
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.shop.backup_files import BackupFiles
+from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import audit_log
+from tallystick_gateway.store.directory import journal_path
 from tallystick_gateway.store.schema import LOGINS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
@@ -29,21 +31,51 @@ def place(tmp_path):
         yield made
 
 
+def check_that_a_daily_budget_resets(place, amount):
+    place.run(f"gateway customer budget ann --daily '{amount:f} USD'")
+    eventually(lambda: not place.sell())
+    with place.call() as reply:
+        assert "daily" in reply.read().decode()
+    place.pass_days(1)
+    eventually(place.sell)
+    place.run("gateway customer budget ann --daily '5 USD'")
+
+
+def check_that_a_lasting_step_leaves_no_call_unpaid(place, model):
+    before = place.available()
+    place.set_error(40)
+    before -= place.sell()  # so the node and the gateway have seen the step
+    seen_s = time.monotonic()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(model, "stops_at", 2)
+        with place.call(stream=True) as running:
+            lines = running.iter_lines()
+            assert any('"content"' in each for each in lines)
+            place.pass_days((510 - (time.monotonic() - seen_s)) / DAY_S)
+            ending = "".join(islice(lines, 100))
+    assert "hold_expired" in ending
+    assert not place.sell()
+    eventually(lambda: not Journal(journal_path(place.shop.gateway, 0)).open_holds)
+    place.pass_days(91 / DAY_S)
+    costs = []
+    eventually(lambda: costs.append(place.sell()) or costs[-1])
+    assert 0 < before - costs[-1] - place.available() < 10 * costs[-1]
+
+
+@pytest.mark.timeout(600)
 def test_jumps_under_traffic_leave_no_trace_and_a_lasting_step_is_accepted(place, model):
     def pay_once():
         with Client.from_profile(place.shop.directory, key=place.home / "safe/float.key") as client:
             client.payments.transfer("float.USD", "ann.USD", 10**9, idempotency_key="bonus")
-
-    def available():
-        return Decimal(json.loads(place.run("gateway customer show ann --json"))["available"])
 
     def call():
         while not stop.wait(0.1):
             costs.append(place.sell())
 
     place.open(model.url, "--backup backup")
+    place.run("gateway customer budget ann --daily '5 USD'")
     pay_once()
-    before, costs, stop = available(), [], threading.Event()
+    before, costs, stop = place.available(), [], threading.Event()
     node_log = place.shop.directory / "node-1/node.log"
     files = BackupFiles.of_shop(place.shop.state)
     with ThreadPoolExecutor() as threads, place.database() as database:
@@ -72,16 +104,17 @@ def test_jumps_under_traffic_leave_no_trace_and_a_lasting_step_is_accepted(place
         assert client.status().log_time_ns <= place.now_ns()
         with pytest.raises(ReferenceUsed):
             pay_once()
-        eventually(lambda: available() == before - sum(costs) < before)
-
-        place.set_error(40)
-        eventually(place.sell)  # so the node and the gateway have seen the step
-        place.pass_days(601 / DAY_S)
-        eventually(place.sell)
+        eventually(lambda: place.available() == before - sum(costs) < before)
+        check_that_a_daily_budget_resets(place, sum(costs))
+        check_that_a_lasting_step_leaves_no_call_unpaid(place, model)
         assert client.status().log_time_ns > place.now_ns() + 39 * DAY_S * 10**9
 
 
-@pytest.mark.parametrize(("years", "max_days"), [(2.3, 360), (11, 55)], ids=["sample", "full"])
+@pytest.mark.parametrize(
+    ("years", "max_days"),
+    [(2.3, 360), pytest.param(11, 55, marks=pytest.mark.timeout(2_400))],
+    ids=["sample", "full"],
+)
 def test_a_seller_who_follows_the_list_keeps_selling(place, model, years, max_days):
     """The sample looks at the list only once a year, and 59 days before each expiry."""
     place.open(model.url, "--time-zone Europe/Berlin" + " --backup backup" * (max_days < 60))
@@ -107,6 +140,7 @@ def test_a_seller_who_follows_the_list_keeps_selling(place, model, years, max_da
     eventually(place.sell)
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("is_lost", [False, True], ids=["kept", "lost"])
 def test_a_shop_that_was_off_for_eleven_years_says_how_to_start(place, model, is_lost):
     place.open(model.url, "--backup backup")
