@@ -1,12 +1,13 @@
 """The console's process. A gateway starts it, and forwards the requests for `/console` to it."""
 
+import asyncio
 import socket
 import threading
 from functools import partial
 
 import uvloop
 
-from tallystick import AsyncClient, Client
+from tallystick import AsyncClient, Client, InvalidArgument
 from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
@@ -38,6 +39,12 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
     async_ledger = AsyncClient.from_profile(profile, key=key, read_deadline_s=deadline_s)
     for client in (ledger, async_ledger):
         follow_profile(client, profile)
+    try:
+        async_ledger.read_amount(f"1 {settings.unit}")
+    except InvalidArgument:  # the address book lacks the unit
+        if row := await async_ledger.accounts.get(settings.account):
+            await async_ledger.units.load(row.unit)
+            await asyncio.to_thread(ledger.units.load, row.unit)
     console = ConsoleContext(settings, keys, ledger, async_ledger)
     site = Site(
         own.title,
