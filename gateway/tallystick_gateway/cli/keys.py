@@ -120,12 +120,8 @@ def new_key(
     else:
         secret = _issue(options, directory, name, account, (daily or "", zone), given)
     warning = key_warnings.after_adding(api_keys, name)
-    facts = [("API key", secret), *_warning_facts(warning)]
+    facts = [("API key", secret), *shared.warning_facts(warning)]
     options.report({"name": name, "api_key": secret, "warning": warning}, KEEP_IT, facts)
-
-
-def _warning_facts(warning: str | None) -> list[tuple[str, str]]:
-    return [("warning", warning)] if warning else []
 
 
 def _issue_mandated(
@@ -217,7 +213,7 @@ def rotate(name: _Name, directory: Directory = DIRECTORY, as_json: JsonOption = 
     secret = api_keys.rotate(name)
     text = f"Revoked its {counted(children, 'child key')}. {KEEP_IT}" if children else KEEP_IT
     warning = api_keys.get(name).expiry_warning(api_keys.database.now_ns())
-    facts = [("API key", secret), *([("warning", warning)] if warning else [])]
+    facts = [("API key", secret), *shared.warning_facts(warning)]
     data = {"name": name, "api_key": secret, "warning": warning}
     Report(data, text, facts).print(as_json=as_json)
 
@@ -269,7 +265,7 @@ def restrict(
             directory, lambda service: service.change_key(name, restrictions, None, {}, acts_for)
         )
     warning = key_warnings.after_change(api_keys, key, restrictions)
-    fields = [("restrictions", _restrictions(key)), *_warning_facts(warning)]
+    fields = [("restrictions", _restrictions(key)), *shared.warning_facts(warning)]
     Report(describe_key(key) | {"warning": warning}, f"Changed {name}.", fields).print(
         as_json=as_json
     )
@@ -382,7 +378,7 @@ def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> N
         return await service.revocation_warning(await service.revoke(name))
 
     warning = shared.serve_customers(directory, work, profile=options.profile)
-    facts = _warning_facts(warning)
+    facts = shared.warning_facts(warning)
     options.report({"name": name, "warning": warning}, f"{name} is revoked.", facts)
 
 

@@ -208,6 +208,10 @@ def session_budget(opened: Session, unit: UnitId | None, given: Mapping[str, str
     return parse_budget({period: text for period, text in given.items() if text}, read)
 
 
+def warning_facts(warning: str | None) -> list[tuple[str, str]]:
+    return [("warning", warning)] if warning else []
+
+
 def uncovered_warning(names: Sequence[str]) -> list[tuple[str, str]]:
     """Returns the line of a report that names the API keys outside a customer's limit."""
     text = (

@@ -155,7 +155,10 @@ def remove(
 def replace_key(options: Options, name: _Name, directory: Directory = DIRECTORY) -> None:
     """Give a customer a new main API key, also after the old one was revoked."""
     key, secret = shared.serve_customer(options, directory, name, lambda x, y: x.replace_key(y))
-    options.report({"name": key, "api_key": secret}, KEEP_IT, [("API key", secret)])
+    api_keys = shared.keys_in(directory)
+    warning = api_keys.get(key).expiry_warning(api_keys.database.now_ns())
+    facts = [("API key", secret), *shared.warning_facts(warning)]
+    options.report({"name": key, "api_key": secret, "warning": warning}, KEEP_IT, facts)
 
 
 @customer_app.command()

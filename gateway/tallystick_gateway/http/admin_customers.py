@@ -277,11 +277,11 @@ async def approve_takeover(call: AdminCall, name: str, given: Takeover) -> Json:
     return await service.describe(await service.approve_takeover(customer, given.code))
 
 
-@ROUTES.add("POST /customers/{name}/replace-key", _WRITE, KeySecret)
+@ROUTES.add("POST /customers/{name}/replace-key", _WRITE, AddedKey)
 async def replace_customers_key(call: AdminCall, name: str) -> Json:
     """Gives a customer a new main API key, also after the old one was revoked."""
     service, customer = await _find(call, name)
-    return dict(zip(("name", "api_key"), await service.replace_key(customer), strict=True))
+    return await _describe_secret(call, *await service.replace_key(customer))
 
 
 @ROUTES.add("POST /customers/{name}/members", _WRITE, ImportedMembers)
@@ -355,8 +355,11 @@ async def revoke_key(call: AdminCall, name: str) -> Json:
 @ROUTES.add("POST /keys/{name}/rotate", _WRITE, AddedKey)
 async def rotate_key(call: AdminCall, name: str) -> Json:
     """Replaces an API key's secret."""
+    return await _describe_secret(call, name, await asyncio.to_thread(call.keys.rotate, name))
+
+
+async def _describe_secret(call: AdminCall, name: str, secret: str) -> Json:
     key = await asyncio.to_thread(call.keys.get, name)
-    secret = await asyncio.to_thread(call.keys.rotate, name)
     warning = key.expiry_warning(call.keys.database.now_ns())
     return {"name": name, "api_key": secret, "warning": warning}
 

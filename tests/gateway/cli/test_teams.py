@@ -8,7 +8,7 @@ from tests.gateway.cli.parties import at  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 
 from tallystick import Scope, SigningKey
-from tallystick_gateway import ApiKeys
+from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.cli import commands
 from tallystick_gateway.cli.shared import SpendKeyFile
 
@@ -46,6 +46,9 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
     assert "replace-key" in at("hub", f"gateway revoke {name}")["warning"]
     at("hub", f"gateway new-key {name} --customer {name} --lead")
     assert ApiKeys("gateway").get(name).is_lead
+    assert at("hub", f"gateway customer replace-key {name}")["warning"] is None
+    ApiKeys("gateway").restrict(name, Restrictions(expires_at=1))
+    assert "--expires" in at("hub", f"gateway customer replace-key {name}")["warning"]
     assert at("hub", f"gateway customer debit {name} --id 1 --amount 4USD")["amount"] == "4.00"
     at("hub", "gateway custody export old.txt")
     assert "already exists" in at("hub", "gateway custody rotate old.txt", 6)
