@@ -257,6 +257,9 @@ def test_limit_commands_set_and_list_limits_with_time_zones(run: Run, tmp_path: 
     assert (published["name"], published["version"]) == ("Asia/Shanghai", 1)
     shown = run("zone", "show", "Asia/Shanghai", "-k", "alice")
     assert "+08:00" in shown.out
+    *_, flag, zone = run("bill", "-k", "bob").err.split()
+    local = run("bill", flag, zone, "-k", "bob")
+    assert ("Asia/Shanghai" in local.out, local.err) == (True, "")
     limit = "limit set 3 USD --of-account till --zone Asia/Shanghai -k alice --json"
     assert run(*limit.split()).json["amount"] == "3000000000"
     held = "limit set 2 USD --of-account till --payee shop -k alice"

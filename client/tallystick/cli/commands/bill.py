@@ -5,6 +5,7 @@ import gc
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import date
 from functools import cache
 from operator import itemgetter
@@ -30,9 +31,10 @@ from tallystick.cli.support.report_period import (
     resolve_accounts,
 )
 from tallystick.cli.support.session import Session
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, TallystickError
 from tallystick.prices.meters import BY_LABEL
 from tallystick.reading.posting import Side
+from tallystick.statements._expiries import zone_ids
 from tallystick.statements.bills import Bill, bills_from, purchases_from
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, by_name
@@ -41,6 +43,7 @@ from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.timestamps import in_zone, parse_zone
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
+from tallystick_ledger.state_rows import ZoneRow
 
 app = typer.Typer(help="Show customers' charges for a month.")
 
@@ -77,6 +80,8 @@ def bill(
     with options.session() as opened:
         principal = opened.client.signer.principal
         own_name = opened.book.principal_name(principal)
+        if zone == "UTC" and not options.as_json:
+            _suggest_zone(opened)
         accounts = resolve_accounts(opened, None, principal.hex())
         current = current_projection(opened, accounts, period.from_ns, rebuild=rebuild)
         with current as (kept, compared):
@@ -118,6 +123,16 @@ def bill(
         summary += f" Not included: {transfers} that you received by transfers."
     table = _model_table(found, names, texts) if customer else _customer_table(found, names)
     options.print(Report({}, summary, table=table))
+
+
+def _suggest_zone(opened: Session) -> None:
+    """Names the ledger's only time zone, in which a shop's console counts its months."""
+    with suppress(TallystickError):
+        rows = opened.client.rows.get(ZoneRow, zone_ids(opened.client.ledger_id), stale=True)
+        names = [each.name for each in rows if each and each.name != "UTC"]
+        if len(names) == 1:
+            note = f"This bill's month is in UTC. For the ledger's time zone, add --zone {names[0]}"
+            typer.echo(for_terminal(note), err=True)
 
 
 def _summary(found: _Bills, customer: str, period: str, *, is_buyer: bool) -> str:
