@@ -17,6 +17,7 @@ _FULL_SIZES: Final = (
     "admin/test_recover.py::test_node_recovers_from_disk_loss_under_load",
     "ageing/test_ageing.py::*three_years",
     "browser/test_console.py::test_one_code*[20]",
+    "cluster/shop/test_node_cures.py::test_a_disk",
     "cluster/shop/test_shop_clock.py::*[full",
     "cluster/shop/test_shop_clock.py::test_a_shop_that_was_off",
     "cluster/shop/test_shop_losses.py::*[full",

@@ -4,6 +4,7 @@ import time
 from dataclasses import replace
 
 import pytest
+from tests.cluster.shop_guide import DOCS
 
 from tallystick.cli.support.cluster_health import DAY_S, Probe
 from tallystick.reading.node_health import decode_health
@@ -12,6 +13,7 @@ from tallystick.reading.quotas import Quota
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.shop import node_problems
 from tallystick_cluster.shop.directory import Shop
+from tallystick_node.consensus.actions import AlarmKind
 from tallystick_proto.v1 import ledger_pb2, monitoring_pb2
 
 
@@ -56,3 +58,8 @@ def test_a_finding_keeps_its_id_while_its_figures_change(shop):
         for used in (10, 900, 1_000)
     )
     assert [] == low != high == full
+
+
+def test_the_monitoring_guide_has_the_cure_for_each_alarm():
+    guide = (DOCS / "operations/monitoring.md").read_text()
+    assert not [each for each in (*AlarmKind, "refused frame") if f"\n| `{each}` |" not in guide]

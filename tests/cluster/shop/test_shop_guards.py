@@ -12,6 +12,7 @@ from tests.cluster.saved_shop import contents_of, copy
 from tests.console.conftest import eventually
 
 from tallystick_admin import pki
+from tallystick_admin.restore.outlook import FORK_WARNING
 from tallystick_cluster.interrupts import signal_handler
 from tallystick_cluster.shop import backup, limits, restore, run
 from tallystick_cluster.shop.backup_process import BackupWriter
@@ -96,6 +97,25 @@ def test_a_restore_from_a_stale_copy_does_not_rewind_the_newer_backup(world):
     restore.restore(world.shop, str(world.location), print)
     (decision,) = run.nodes.restore_decisions(world.host.shop / "node-1")
     assert decision.last_sequence == last_sequence
+
+
+def test_a_restore_names_a_plan_that_was_signed_for_another_end(world):
+    copy(world.root / "older/backup", stale := world.host.home / "stale")
+    plans = []
+    for location in (stale, world.location):
+        world.host.succeed(f"restore {location} --decide --yes -k keys/operator.key")
+        plans.append((location / "RESTORED").read_bytes())
+    for location in (stale, world.location):
+        (location / "RESTORED").write_bytes(plans.pop())
+    short, long = (Backup(x).contents.next_sequence - 1 for x in (stale, world.location))
+    world.lose_all_but_the_keys()
+    assert f"once had {long - short} more records" in world.start("shop --restore stale", None)[1]
+    said = world.start("shop --restore backup", None)[1]
+    assert f"plan for record {short} was signed before. {FORK_WARNING}" in said
+    code, said = world.start("shop --restore backup --yes", lambda _: None)
+    assert (code, "this restore replaces the earlier plan" in said) == (0, True), said
+    (decision,) = run.nodes.restore_decisions(world.host.shop / "node-1")
+    assert decision.last_sequence == long
 
 
 @pytest.mark.usefixtures("_without_nodes", "_without_ledger")

@@ -36,16 +36,12 @@ CURED_IN_A_SHOP = """
     AUTHORITY_DUE CERTIFICATE_DUE CERTIFICATE_EXPIRED CERTIFICATE_NOT_YET_VALID CLOCK_JUMP
     CLOCK_LEAP
 """
-# These repeat a node's report. test_node_problems.py checks their listing, but follows no cure.
-REPORTED_BY_NODES = """
-    LEDGER_FINDING LOG_TIME_AHEAD LOG_TIME_FAR_AHEAD NODE_ALARM NODE_CLOCK NODE_DISK_LOW QUOTA_LOW
-"""
 
 
 def test_every_kind_of_problem_is_cured_by_a_test():
     sources = "".join(x.read_text("utf-8") for x in Path(__file__).parents[2].rglob("*.py"))
     named = re.findall(r"cured\([^,]*,\s+ProblemKind\.(\w+)", sources)
-    named += (CURED_IN_A_SHOP + REPORTED_BY_NODES).split()
+    named += CURED_IN_A_SHOP.split()
     assert {*(ProblemKind[name] for name in named), *FAILURES} == {*ProblemKind}
 
 
