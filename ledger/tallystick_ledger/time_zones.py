@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick_ledger import limits
-from tallystick_ledger.ids import ZONE_DOMAIN, LedgerId, TimestampNs, ZoneId
+from tallystick_ledger.ids import NS_PER_S, ZONE_DOMAIN, LedgerId, TimestampNs, ZoneId
 
-SECOND_NS: Final = 1_000_000_000
+SECOND_NS: Final = NS_PER_S  # a released name
 DAY_S: Final = 86_400
-DAY_NS: Final = DAY_S * SECOND_NS
+DAY_NS: Final = DAY_S * NS_PER_S
 
 # Days from 0000-03-01 to 1970-01-01, and days in 400, 100, 4 and 1 years. Years start in March
 # here, so that the leap day comes last.
@@ -65,7 +65,7 @@ def window_end_ns(
         return TimestampNs(min(end_ns, limits.MAX_U64))
     next_date: int | None = None
     for start_ns, end_ns, offset_s in table.spans():
-        offset_ns = offset_s * SECOND_NS
+        offset_ns = offset_s * NS_PER_S
         if next_date is None:
             if not start_ns <= timestamp_ns < end_ns:
                 continue

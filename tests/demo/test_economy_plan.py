@@ -21,8 +21,9 @@ from tallystick_demo.economy.model_prices import (
 from tallystick_demo.economy.netting import forwarded_requests
 from tallystick_demo.economy.rate_cards import LEAD_NS, max_price_nano, set_times
 from tallystick_demo.economy.request_plan import DAY_MS, PaymentMethod, Plan, Role, make_plan
-from tallystick_demo.economy.simulated_day import NS_PER_S, Day, format_time_of_day
+from tallystick_demo.economy.simulated_day import Day, format_time_of_day
 from tallystick_demo.economy.vouchers import commitment_hash
+from tallystick_ledger.ids import NS_PER_S
 
 ALL = 20_000
 WEIGHTS = load_weights()

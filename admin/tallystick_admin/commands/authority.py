@@ -35,8 +35,8 @@ from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_ledger.records import Authority, AuthorityOperation, NodeRole, decode
-from tallystick_ledger.time_zones import SECOND_NS
 from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
 from tallystick_node.peers.certificates import is_issued_by
 
@@ -293,7 +293,7 @@ def _warn_if_recent(opened: Session, authorities: list[x509.Certificate]) -> Non
     records = (
         Authority(AuthorityOperation.ADD, each.fingerprint(SHA256())) for each in authorities
     )
-    age_s = (time.time_ns() - min(added_ns.get(each, 0) for each in records)) / SECOND_NS
+    age_s = (time.time_ns() - min(added_ns.get(each, 0) for each in records)) / NS_PER_S
     if age_s < MEMBERS_EVERY_S:
         typer.echo(
             "Warning: The new CA was added so recently that running clients may need another "

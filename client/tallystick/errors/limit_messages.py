@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
-from tallystick_ledger.time_zones import SECOND_NS
+from tallystick_ledger.ids import NS_PER_S
 
 if TYPE_CHECKING:
     from tallystick_ledger.results import LimitDetail
@@ -28,6 +28,6 @@ def limit_exceeded_message(limit: "LimitDetail", resets_at_ns: int | None) -> st
     whose = _LIMITED["KEYS" if limit.above else limit.target.name].format(window=window)
     said = f"{whose} would be exceeded."
     if resets_at_ns is not None:
-        at = datetime.fromtimestamp(resets_at_ns // SECOND_NS, UTC)
+        at = datetime.fromtimestamp(resets_at_ns // NS_PER_S, UTC)
         said += f" It resets at {at:%Y-%m-%d %H:%M} UTC."
     return (f"{said} A retry may succeed after open holds close.") if limit.by_holds else said

@@ -6,8 +6,7 @@ from tallystick.errors.key_lookups import KeyLookup
 from tallystick.errors.limit_messages import limit_exceeded_message
 from tallystick.errors.refusals import Receipt, RecordRefused
 from tallystick_ledger.codes import CEILING_DETAIL, Code
-from tallystick_ledger.ids import AccountId, SequenceNumber, TimestampNs
-from tallystick_ledger.time_zones import SECOND_NS
+from tallystick_ledger.ids import NS_PER_S, AccountId, SequenceNumber, TimestampNs
 
 
 class NotFound(RecordRefused):
@@ -353,7 +352,7 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
         limit = LimitDetail.decode(detail)
         self.scope, self.window, self.above = limit.target, limit.window, limit.above
         self.resets_in_s, self.by_holds = limit.resets_in_s, limit.by_holds
-        resets_at_ns = receipt.timestamp_ns + index + limit.resets_in_s * SECOND_NS
+        resets_at_ns = receipt.timestamp_ns + index + limit.resets_in_s * NS_PER_S
         self.resets_at_ns = TimestampNs(resets_at_ns) if limit.resets_in_s else None
         said = limit_exceeded_message(limit, self.resets_at_ns)
         self.say(said, is_alone=receipt.record_count == 1)

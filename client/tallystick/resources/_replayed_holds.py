@@ -11,10 +11,9 @@ from tallystick.holding.reservation import Hold
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.results import Receipt
-from tallystick_ledger.ids import HoldId
+from tallystick_ledger.ids import NS_PER_S, HoldId
 from tallystick_ledger.records import Reserve
 from tallystick_ledger.state_rows import HoldRow
-from tallystick_ledger.time_zones import SECOND_NS
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +69,7 @@ class HoldRequest:
             self.note_id(row.hold)
         current = replace(record, maximum=row.maximum, expires_at_ns=row.expires_at_ns)
         hold = wrap(row.hold, current, first.receipt)
-        hold.life_s = (record.expires_at_ns - row.created_at_ns) / SECOND_NS
+        hold.life_s = (record.expires_at_ns - row.created_at_ns) / NS_PER_S
         hold.captured_before(row.captured)
         return hold
 

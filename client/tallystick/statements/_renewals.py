@@ -11,10 +11,9 @@ from tallystick.building.draft import build
 from tallystick.client import Client
 from tallystick.keys.keyfile import Signer
 from tallystick.results import Created
-from tallystick_ledger.ids import AccountId, CardId, MandateId, PrincipalId, TimestampNs
+from tallystick_ledger.ids import NS_PER_S, AccountId, CardId, MandateId, PrincipalId, TimestampNs
 from tallystick_ledger.records import Mandate, MandateEnd
 from tallystick_ledger.state_rows import MandateRow
-from tallystick_ledger.time_zones import SECOND_NS
 
 
 class Terms(NamedTuple):
@@ -35,7 +34,7 @@ def renew_mandate(
             draft.add(MandateEnd(row.mandate))
     ends_ns = now_ns + lifetime_ns
     if old:
-        ends_ns -= (ends_ns - _mark(old[-1].mandate)) % SECOND_NS
+        ends_ns -= (ends_ns - _mark(old[-1].mandate)) % NS_PER_S
     new = build(Mandate, expires_at_ns=TimestampNs(ends_ns), **terms._asdict())
     mandate = MandateId(draft.add_creating(new))
     return Created(mandate, client.submit(draft.seal(atomic=True), signer=owner).require_ok())
@@ -43,8 +42,8 @@ def renew_mandate(
 
 def replaces(new: MandateRow, old: MandateId) -> bool:
     """Whether a mandate is the renewal of another one between the same parties."""
-    return new.expires_at_ns % SECOND_NS == _mark(old)
+    return new.expires_at_ns % NS_PER_S == _mark(old)
 
 
 def _mark(mandate: MandateId) -> int:
-    return int.from_bytes(mandate) % SECOND_NS
+    return int.from_bytes(mandate) % NS_PER_S

@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.time_zones import time_zone
-from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.ids import NS_PER_S, TimestampNs
 from tallystick_ledger.limits import MAX_TRANSITIONS
-from tallystick_ledger.time_zones import SECOND_NS, ZoneTable
+from tallystick_ledger.time_zones import ZoneTable
 
 # No zone has changed its offset twice within this interval.
 _STEP_S: Final = 86_400
@@ -47,7 +47,7 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
             at = _next_transition(zone, at, following)
             offset = _offset_s(zone, at)
             if at < end:
-                transitions.append((TimestampNs(at * SECOND_NS), offset))
+                transitions.append((TimestampNs(at * NS_PER_S), offset))
         else:
             at = following
     if len(transitions) > MAX_TRANSITIONS:
@@ -57,7 +57,7 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
         )
     first = _offset_s(zone, start)
     return ZoneTable(
-        TimestampNs(start * SECOND_NS), TimestampNs(end * SECOND_NS), first, tuple(transitions)
+        TimestampNs(start * NS_PER_S), TimestampNs(end * NS_PER_S), first, tuple(transitions)
     )
 
 

@@ -50,7 +50,7 @@ from tallystick.transport.grpc_channels import proxy_advice
 from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
-from tallystick_ledger.time_zones import SECOND_NS
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_proto.transport import wire
 
 Outcome = TypeVar("Outcome")
@@ -403,7 +403,7 @@ def _fail_if_retry_too_late(waiting: PendingEnvelope[Receipt], step: Step) -> No
     loop_s = asyncio.get_running_loop().time()
     if wait_s < _LONG_WAIT_S or loop_s + wait_s < waiting.give_up_at:
         return
-    moment = datetime.fromtimestamp(step.answered_at_ns // SECOND_NS + wait_s, UTC)
+    moment = datetime.fromtimestamp(step.answered_at_ns // NS_PER_S + wait_s, UTC)
     error = Overloaded(
         Code.OVERLOADED,
         waiting.stored.envelope_id,

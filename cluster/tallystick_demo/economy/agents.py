@@ -22,8 +22,8 @@ from tallystick_demo.economy.participants import Registrar
 from tallystick_demo.economy.rate_cards import max_price_nano
 from tallystick_demo.economy.request_plan import Job, PaymentMethod
 from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
-from tallystick_demo.economy.simulated_day import NS_PER_S
 from tallystick_demo.economy.statements import ClosingStatements
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
 
 # Index of the agents' company in the list of consumers.

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from tallystick_demo.economy.request_plan import Job
 from tallystick_demo.economy.scenario_base import ScenarioContext
-from tallystick_demo.economy.simulated_day import NS_PER_S
+from tallystick_ledger.ids import NS_PER_S
 
 
 async def run_paced(

@@ -25,9 +25,9 @@ from tallystick_demo.economy.model_prices import (
     shift_windows,
 )
 from tallystick_demo.economy.participants import Participants
-from tallystick_demo.economy.simulated_day import NS_PER_S, Day
+from tallystick_demo.economy.simulated_day import Day
 from tallystick_demo.participants import MONEY_EXPONENT
-from tallystick_ledger.ids import CardId, NameId
+from tallystick_ledger.ids import NS_PER_S, CardId, NameId
 from tallystick_ledger.records import CardTerms, NameKind
 
 # Delay from publishing to midnight: one minute's notice plus slack for a busy machine.

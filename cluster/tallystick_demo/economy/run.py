@@ -41,7 +41,7 @@ from tallystick_demo.economy.report_statistics import (
 )
 from tallystick_demo.economy.request_plan import Plan, make_plan
 from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
-from tallystick_demo.economy.simulated_day import NS_PER_S, wait_until
+from tallystick_demo.economy.simulated_day import wait_until
 from tallystick_demo.economy.statements import ClosingStatements, read_books
 from tallystick_demo.economy.subsidies import Subsidies
 from tallystick_demo.economy.vouchers import Vouchers
@@ -55,6 +55,7 @@ from tallystick_demo.nodes import (
 )
 from tallystick_demo.participants import MONEY_EXPONENT, MONEY_SYMBOL
 from tallystick_demo.request_plan import NANO_PER_USD
+from tallystick_ledger.ids import NS_PER_S
 
 NODES: Final = 3
 

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick_demo.economy.request_plan import DAY_MS
+from tallystick_ledger.ids import NS_PER_S
 
-NS_PER_S: Final = 1_000_000_000
 NS_PER_MS: Final = 1_000_000
 DAY_NS: Final = DAY_MS * NS_PER_MS
 

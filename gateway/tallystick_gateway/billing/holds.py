@@ -31,9 +31,9 @@ from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.billing.settlement import Settlement, StoreUncharged, journal_entry
+from tallystick_ledger.ids import NS_PER_S
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_NS_PER_S: Final = 1_000_000_000
 _NO_MANDATE: Final = MandateId(bytes(16))
 
 
@@ -104,7 +104,7 @@ class Holds:
                 raise asyncio.CancelledError
             if journaled:  # the SDK retries with a new id only if the last one was not created
                 self.journal.remove(journaled.pop())
-            valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * _NS_PER_S)
+            valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * NS_PER_S)
             self.journal.add(
                 hold, journal_entry(payee, self._client.now_ns() + valid_ns, pricing.quote_hex)
             )
@@ -152,7 +152,7 @@ class Holds:
         self._queue.hold_added(reserve.payer_account)
         parties = Payer(reserve.payer_account, payment.principal), payee
         hold = self._track(payment.hold, parties, pricing, receipt.timestamp_ns, reserve.maximum)
-        left_s = (reserve.expires_at_ns - self._client.now_ns()) / _NS_PER_S
+        left_s = (reserve.expires_at_ns - self._client.now_ns()) / NS_PER_S
         hold.serve_until = asyncio.get_running_loop().time() + left_s * 7 / 8
         hold.renew_at = inf
         return hold

@@ -39,11 +39,11 @@ from tallystick_gateway.errors import ApiError, DatabaseUnavailable, PaymentRefu
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.store import admission
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_ledger.ids import NS_PER_S
 
 PAYMENT_HEADER: Final = "payment-signature"
 _IN_USE: Final = "This payment is already being used by another request."
 _DAY_S: Final = 86_400  # longer than any ledger accepts an envelope
-_NS_PER_S: Final = 1_000_000_000
 # SDKs insist on an API key, so callers send `X402Scheme.api_key` in its place.
 _PLACEHOLDER: Final = re.compile("(?:x402(?:-([0-9a-f]{32}))?)?", re.IGNORECASE)
 
@@ -154,9 +154,9 @@ class X402:
         if hold_id in self._journal.open_holds:
             raise PaymentRefused(_IN_USE)
         until_ns = min(
-            payment.valid_until_ns, self._client.now_ns() + int(limits.HOLD_LIFE_S * _NS_PER_S)
+            payment.valid_until_ns, self._client.now_ns() + int(limits.HOLD_LIFE_S * NS_PER_S)
         )
-        until_ns += int(limits.CLOCK_MARGIN_S * _NS_PER_S)
+        until_ns += int(limits.CLOCK_MARGIN_S * NS_PER_S)
         self._journal.add(hold_id, replace(journal_entry(payee, until_ns), is_unverified=True))
         try:
             receipt = await self._submit(payment, payee)
@@ -191,7 +191,7 @@ class X402:
 
 def _check_matches_offer(payment: X402Payment, pricing: Pricing, amount: int, now_ns: int) -> None:
     reserve = payment.reserve
-    min_life_ns = int(limits.HOLD_LIFE_S) * _NS_PER_S // 2
+    min_life_ns = int(limits.HOLD_LIFE_S) * NS_PER_S // 2
     problems = {
         "does not match the offer's prices or tiers": reserve.terms != pricing.terms,
         "is too small": reserve.maximum < amount,

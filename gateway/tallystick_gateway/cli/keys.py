@@ -32,14 +32,7 @@ from tallystick.texts.hexadecimal import digits_of
 from tallystick_gateway import setup
 from tallystick_gateway.api_keys import ApiKey, Restrictions
 from tallystick_gateway.cli import shared
-from tallystick_gateway.cli.shared import (
-    DIRECTORY,
-    KEEP_IT,
-    NS_PER_S,
-    Directory,
-    SpendKeyFile,
-    keys_in,
-)
+from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, Directory, SpendKeyFile, keys_in
 from tallystick_gateway.customers import key_warnings, removal
 from tallystick_gateway.customers.budgets import read_budget
 from tallystick_gateway.customers.discounts import read_discount
@@ -48,6 +41,7 @@ from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.customers.teams import describe_key
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.customers import Customer, get, page, principal_of
+from tallystick_ledger.ids import NS_PER_S
 
 app = typer.Typer()
 _Name = Annotated[str, typer.Argument(help="The API key's name.")]

@@ -41,9 +41,9 @@ from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 from tallystick_gateway.store.customers import Customer, get
 from tallystick_gateway.store.providers import Id
+from tallystick_ledger.ids import NS_PER_S
 
 _T = TypeVar("_T")
-NS_PER_S: Final = 1_000_000_000
 DIRECTORY: Final = Path("gateway")
 KEEP_IT: Final = "Keep it: it is not stored, and not shown again."
 

@@ -20,7 +20,6 @@ from tallystick.texts.timestamps import format_instant, parse_instant
 from tallystick_gateway.cli.audit import act_as_user
 from tallystick_gateway.cli.shared import (
     DIRECTORY,
-    NS_PER_S,
     Directory,
     SpendKey,
     SpendKeyFile,
@@ -33,6 +32,7 @@ from tallystick_gateway.settings import FILE_NAME, Settings, TopUp, toml_section
 from tallystick_gateway.store.customers import account_of, find
 from tallystick_gateway.top_up import MAX_CODES, Credit, TopUps, new_batch_id, open_float
 from tallystick_gateway.top_up.service import require_outside_source
+from tallystick_ledger.ids import NS_PER_S
 
 _T = TypeVar("_T")
 _PAGE: Final = 5_000

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from math import ceil
-from typing import Final
 
 from tallystick import (
     AccessDenied,
@@ -31,10 +30,9 @@ from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.members import MAIN
+from tallystick_ledger.ids import NS_PER_S
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.consistency import MAX_PROOFS_PER_REQUEST, ConsistencyProof
-
-_NS_PER_S: Final = 1_000_000_000
 
 
 class CustomerApi:
@@ -79,7 +77,7 @@ class CustomerApi:
                 {
                     "receipt": each.sequence,
                     "kind": each.kind,
-                    "created": each.created_at_ns // _NS_PER_S,
+                    "created": each.created_at_ns // NS_PER_S,
                     "amount": self._amounts.decimal(each.amount),
                     "unit": self._amounts.symbol,
                 }
@@ -202,7 +200,7 @@ class CustomerApi:
                     mandate = {
                         name: self._amounts.decimal(amount) for name, amount in amounts.items()
                     }
-                    ends_at = row.over_at_ns // _NS_PER_S
+                    ends_at = row.over_at_ns // NS_PER_S
                     body["mandates"].append(
                         {"provider": provider.name, **mandate, "ends_at": ends_at}
                     )
@@ -216,7 +214,7 @@ class CustomerApi:
             "of": whose,
             "window": row.window.name.lower(),
             **{name: self._amounts.decimal(amount) for name, amount in amounts.items()},
-            "resets_at": row.ends_at_ns // _NS_PER_S if row.ends_at_ns > now_ns else None,
+            "resets_at": row.ends_at_ns // NS_PER_S if row.ends_at_ns > now_ns else None,
         }
 
     async def _calls(self, payer: Payer, before_ns: int, size: int) -> Json:
@@ -234,7 +232,7 @@ class CustomerApi:
             return {
                 "receipt": sequence,
                 "hold": call.capture.hold.hex(),
-                "created": call.timestamp_ns // _NS_PER_S,
+                "created": call.timestamp_ns // NS_PER_S,
                 "model": names.get(call.model),
                 "provider": provider and provider.name,
                 "usage": {names.get(meter, meter.hex()): count for meter, count in lines[sequence]},

@@ -38,8 +38,8 @@ from tallystick_gateway.billing.pricing import (
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.provider_records import read_cards, save_cards
+from tallystick_ledger.ids import NS_PER_S
 
-_NS_PER_S: Final = 1_000_000_000
 _NO_ROOM: Final = (
     "The ledger's limit on rate cards or their prices is nearly reached, so quotes price the "
     "calls until superseded cards expire."
@@ -99,20 +99,20 @@ class CardSync:
         is_wanted = await self.read(setting, is_long=is_long)
         if revision != self._revision:
             self._revision, self._publish_after_ns = revision, 0
-        self._read_after_ns = now_ns + limits.CARD_READ_S * _NS_PER_S
+        self._read_after_ns = now_ns + limits.CARD_READ_S * NS_PER_S
         if not publishes or now_ns < self._publish_after_ns:
             return ""
         try:
             return await self._update(is_wanted=is_wanted, is_long=is_long)
         except RecordRefused:
-            self._publish_after_ns = now_ns + limits.CARD_RETRY_S * _NS_PER_S
+            self._publish_after_ns = now_ns + limits.CARD_RETRY_S * NS_PER_S
             raise
         finally:
             self.quotes.use_cards([*self._cards.values()] if is_wanted else [], self._own)
 
     async def _read_cards(self) -> None:
         rows, cards = await self._client.cards(owner=self.quotes.signer.principal), {}
-        ended_ns = self._client.now_ns() - int(limits.CLOCK_MARGIN_S) * _NS_PER_S
+        ended_ns = self._client.now_ns() - int(limits.CLOCK_MARGIN_S) * NS_PER_S
         for row in sorted(rows, key=lambda each: each.published_at_ns):
             is_over = 0 < row.superseded_from_ns <= ended_ns
             if is_over or not row.is_published:
@@ -144,7 +144,7 @@ class CardSync:
         correct = self._correct_prices(published, others) if is_wanted else {}
         wanted, notice = dict(correct), ""
         priced = {each.model for each in self.quotes.routes}
-        starts_ns = TimestampNs(self._client.now_ns() + int(DEFAULT_NOTICE_S) * _NS_PER_S)
+        starts_ns = TimestampNs(self._client.now_ns() + int(DEFAULT_NOTICE_S) * NS_PER_S)
         for card in others:
             has_unit = card.row.unit == self.quotes.unit
             for model, part in split_by_model(card).items():

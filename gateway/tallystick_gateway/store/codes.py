@@ -17,8 +17,9 @@ from tallystick_gateway.errors import CodeExpired, CodeNotFound, NameTaken, NotF
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row
-from tallystick_gateway.store.payments import NS_PER_S, require_amount, require_id, require_note
+from tallystick_gateway.store.payments import require_amount, require_id, require_note
 from tallystick_gateway.store.schema import CODE_BATCHES, CODES, CREDITS
+from tallystick_ledger.ids import NS_PER_S
 
 CODE_SOURCE: Final = "code"
 MAX_CODES: Final = 10_000  # in a batch, which is one transaction and one response

@@ -12,10 +12,10 @@ from tallystick import reference_number
 from tallystick_gateway.store import audit_log, customers
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import RESTORE_CHECKS, WITHDRAWALS
+from tallystick_ledger.ids import NS_PER_S
 
 RETURN: Final = "return"
 CHARGEBACK: Final = "chargeback"
-_NS_PER_S: Final = 1_000_000_000
 _SUBJECT: Final = "debits"  # in `restore_checks`
 _AMOUNTS: Final = ("requested", "amount", "repeated_amount", "shortfall")  # stored as text
 
@@ -74,7 +74,7 @@ class Debit:
     @property
     def time_ns(self) -> int:
         """Its place among the credits. A legacy debit follows those of the same second."""
-        return self.created_at_ns or (self.created_at + 1) * _NS_PER_S
+        return self.created_at_ns or (self.created_at + 1) * NS_PER_S
 
 
 def get(database: Database, account: str, debit_id: str) -> Debit | None:

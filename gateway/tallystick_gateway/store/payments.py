@@ -18,9 +18,9 @@ from tallystick_gateway.problems import translatable
 from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import CREDITS
+from tallystick_ledger.ids import NS_PER_S
 
 NO_ACCOUNT: Final = AccountId(bytes(16))
-NS_PER_S: Final = 1_000_000_000
 MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
 CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment

@@ -38,8 +38,8 @@ from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import audit_log, customers, debits, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN, Debit
-from tallystick_gateway.store.payments import NS_PER_S
 from tallystick_gateway.top_up import refunds, transfers
+from tallystick_ledger.ids import NS_PER_S
 
 DEBIT_TIMEOUT_S: Final = 30  # it may have to repeat credits first; the debit then stays pending
 _RECENT_S: Final = 90 * 86_400  # nodes keep at least this much log, so it needs no archive

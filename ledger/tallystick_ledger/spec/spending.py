@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import NO_ID, AccountId, Amount, TimestampNs, UnitId, ZoneId
+from tallystick_ledger.ids import NO_ID, NS_PER_S, AccountId, Amount, TimestampNs, UnitId, ZoneId
 from tallystick_ledger.limits import MAX_MARKS
 from tallystick_ledger.records import Limit, LimitTarget, LimitWindow, Scope
 from tallystick_ledger.results import LimitDetail
@@ -21,7 +21,7 @@ from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, LimitRow, MarkRow
 from tallystick_ledger.state_rows.limit import limit_key
-from tallystick_ledger.time_zones import SECOND_NS, window_end_ns
+from tallystick_ledger.time_zones import window_end_ns
 
 _WINDOWS: Final = (LimitWindow.DAY, LimitWindow.MONTH, LimitWindow.TOTAL)
 _NEVER: Final = TimestampNs(0)
@@ -218,7 +218,7 @@ def _counted_amount(row: LimitRow, amount: Amount, debt: Amount) -> int:
 
 def _detail(row: LimitRow, above: int, timestamp_ns: TimestampNs) -> LimitDetail:
     left_ns = row.ends_at_ns - timestamp_ns if row.ends_at_ns else 0
-    return LimitDetail(row.target, row.window, above, -(-left_ns // SECOND_NS))
+    return LimitDetail(row.target, row.window, above, -(-left_ns // NS_PER_S))
 
 
 def _attributed_usage(state: State, row: LimitRow) -> int:

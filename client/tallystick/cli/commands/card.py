@@ -18,7 +18,6 @@ from tallystick.cli.support.price_options import (
     open_source,
 )
 from tallystick.cli.support.rate_card_checks import (
-    NS_PER_S,
     change_notes,
     check_doubts,
     check_notice_period,
@@ -32,7 +31,7 @@ from tallystick.prices.time_windows import ALWAYS, Window
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard, provider_names
 from tallystick.resources.cards import DEFAULT_NOTICE_S
 from tallystick.resources.price_lists import NO_CARD, PublishedCard, models_of
-from tallystick_ledger.ids import CardId
+from tallystick_ledger.ids import NS_PER_S, CardId
 from tallystick_ledger.records import Flags, NameKind
 from tallystick_ledger.state_rows import CardRow, PriceLineRow
 

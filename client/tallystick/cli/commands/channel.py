@@ -53,11 +53,10 @@ from tallystick.texts.escaping import for_terminal
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.ids import AccountId, ChannelId, PublicKey, UnitId
+from tallystick_ledger.ids import NS_PER_S, AccountId, ChannelId, PublicKey, UnitId
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, SEED_BYTES
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import ChannelRow
-from tallystick_ledger.time_zones import SECOND_NS
 
 app = typer.Typer(no_args_is_help=True, help="Open payment channels, and sign and redeem vouchers.")
 
@@ -326,7 +325,7 @@ def _warnings(opened: Session, row: ChannelRow) -> list[str]:
     warnings = []
     if row.is_open and row.closes_at_ns:
         warnings.append("The payer has closed the channel. Redeem the latest voucher now.")
-    elif row.is_open and row.challenge_ns < DEFAULT_CHALLENGE_S * SECOND_NS:
+    elif row.is_open and row.challenge_ns < DEFAULT_CHALLENGE_S * NS_PER_S:
         warnings.append(
             f"Vouchers become worthless {format_duration(row.challenge_ns)} after the payer closes "
             f"the channel. The default is {DEFAULT_CHALLENGE_S:g} s."

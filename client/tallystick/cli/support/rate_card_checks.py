@@ -13,8 +13,8 @@ from tallystick.prices.catalog import Found
 from tallystick.resources.price_lists import doubts_about
 from tallystick.texts.escaping import for_csv
 from tallystick_ledger import limits
+from tallystick_ledger.ids import NS_PER_S
 
-NS_PER_S: Final = 1_000_000_000
 # The notice period starts when the ledger receives the card, so a request for the minimum notice is
 # padded by this allowance for the delay.
 _SUBMIT_DELAY_S: Final = 10.0
