@@ -1,7 +1,6 @@
 """Reads from the ledger's state who may decide on a restore."""
 
 from collections.abc import Iterator
-from typing import Final
 
 from tallystick_core import Kernel
 
@@ -11,8 +10,7 @@ from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
-
-_PAGE_ROWS: Final = 256
+from tallystick_node.limits import MAX_READ_ROWS
 
 
 def read_signatories(kernel: Kernel, genesis: Genesis) -> Signatories:
@@ -20,17 +18,18 @@ def read_signatories(kernel: Kernel, genesis: Genesis) -> Signatories:
     operators = {
         row.key: row.principal
         for at in range(0, len(ids), ID_BYTES)
-        for row in _keys_of(kernel, ids[at : at + ID_BYTES])
+        for row in keys_of(kernel, ids[at : at + ID_BYTES])
         if row.scope is Scope.OPERATE and row.status is KeyStatus.ACTIVE
     }
     membership = Membership.from_rows(genesis, kernel.nodes())
     return Signatories.of(operators, kernel.status().operator_quorum, membership)
 
 
-def _keys_of(kernel: Kernel, principal: bytes) -> Iterator[KeyRow]:
+def keys_of(kernel: Kernel, principal: bytes) -> Iterator[KeyRow]:
+    """Yields all keys of a principal, including those that are not active."""
     after = b""
     while True:
-        rows, after = kernel.page(Table.KEY, Table.PRINCIPAL, principal, after, _PAGE_ROWS)
+        rows, after = kernel.page(Table.KEY, Table.PRINCIPAL, principal, after, MAX_READ_ROWS)
         yield from map(KeyRow.decode, KeyRow.split(rows))
         if not after:
             return
