@@ -18,6 +18,7 @@ _CLIENTS: Final = frozenset({"tallystick_bridge", "tallystick_console", "tallyst
 # name stays internal unless users need it too.
 EXCEPTIONS: Final = {
     # These know nothing of the ledger.
+    "texts.csv_tables": ("customers/staff_table", "all programs split CSV files alike"),
     "texts.escaping": ("*", "all programs escape users' text alike"),
     "texts.settings_files": ("*", "all programs report a bad setting alike"),
     "texts.text_files": ("*", "all programs decode and replace files alike"),

@@ -20,9 +20,7 @@ Tables price tokens only. Cached tokens without their own price cost the same as
 and the meters in `meters.DOCUMENTED` are billed like their parents.
 """
 
-import csv
 import hashlib
-import io
 import re
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -55,6 +53,7 @@ from tallystick.prices.table_units import (
     title_units,
 )
 from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick.texts.csv_tables import split_rows
 from tallystick_ledger.config.toml_json_parsing import parse_toml, toml_error
 from tallystick_ledger.errors import SavedTextError
 
@@ -556,14 +555,12 @@ def _find_head(text: str) -> tuple[str, int, list[Heading]]:
 
 def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tuple[int, list[str]]]:
     """Yields each CSV row's last line number and its stripped cells."""
-    reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, strict=strict)
     try:
-        for cells in reader:
-            yield reader.line_num, [cell.strip() for cell in cells]
-    except csv.Error as error:
-        raise SavedTextError(
-            f"the table's quotation marks do not match: {error}", reader.line_num
-        ) from error
+        for line, cells in split_rows(text, delimiter, strict=strict, skip_spaces=False):
+            yield line, [cell.strip() for cell in cells]
+    except SavedTextError as error:
+        reason = f"the table's quotation marks do not match: {error.__cause__}"
+        raise SavedTextError(reason, error.line) from error
 
 
 def _csv_error_factory(line: int) -> _Complain:

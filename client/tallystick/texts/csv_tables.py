@@ -41,16 +41,30 @@ def read_csv(text: str, is_required: Callable[[str], bool]) -> CsvTable | None:
     if not (found := find_header(first_lines, is_required)):
         return None
     skipped, delimiter, _ = found
-    lines = _split(text, skipped, delimiter)
+    lines = split_rows(text, delimiter, skipped=skipped)
     _, header = next(lines)
     # Joined files repeat the header.
     rows = ((line, row) for line, row in lines if row != header and "".join(row).strip())
     return CsvTable(first_lines[:skipped], delimiter, header, rows)
 
 
-def _split(text: str, skipped: int, delimiter: str) -> Iterator[tuple[int, list[str]]]:
+def split_rows(
+    text: str, delimiter: str, *, skipped: int = 0, strict: bool = True, skip_spaces: bool = True
+) -> Iterator[tuple[int, list[str]]]:
+    """Yields each row's last line number and its cells.
+
+    Args:
+        text: The whole file.
+        delimiter: The character between cells.
+        skipped: The number of lines to leave out at the start.
+        strict: Whether unbalanced quotes are an error.
+        skip_spaces: Whether to drop spaces before a cell, so that a quoted cell may follow them.
+
+    Raises:
+        SavedTextError: The text is invalid CSV. The error's cause has the parser's message.
+    """
     lines = islice(io.StringIO(text, newline=""), skipped, None)
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=skip_spaces, strict=strict)
     try:
         for row in reader:
             yield skipped + reader.line_num, row

@@ -3,7 +3,6 @@
 It reads CSV as spreadsheets and identity providers save it, and the JSON of their user APIs.
 """
 
-import csv
 import io
 import json
 import re
@@ -11,9 +10,11 @@ import unicodedata
 from dataclasses import dataclass
 from typing import Final
 
+from tallystick.texts.csv_tables import split_rows
 from tallystick.texts.text_files import find_header
 from tallystick_gateway import limits
 from tallystick_gateway.errors import Rejected
+from tallystick_ledger.errors import SavedTextError
 
 # The headings of each field, in lower case and without spaces or punctuation. If several columns
 # have the same field, the one with the earlier pattern is preferred.
@@ -89,15 +90,14 @@ def _read_csv(text: str) -> StaffTable:
             )
     skipped, delimiter, header = _header_of(lines)
     table = StaffTable(_columns(header), {}, delimiter)
-    reader = csv.reader(lines[skipped:], delimiter=delimiter, skipinitialspace=True, strict=True)
     try:
-        for row in reader:
+        for number, row in split_rows("".join(lines), delimiter, skipped=skipped):
             cells = [each.strip() for each in row]
             if any(cells) and cells != header:
-                table.rows[skipped + reader.line_num] = cells
-    except csv.Error:
+                table.rows[number] = cells
+    except SavedTextError as error:
         reason = Rejected("Its quotes are unbalanced.")
-        raise table.error_at(skipped + reader.line_num, reason) from None
+        raise table.error_at(error.line, reason) from None
     return table
 
 
@@ -107,7 +107,7 @@ def _header_of(lines: list[str]) -> tuple[int, str, list[str]]:
     titles = ["" if "@" in line else line for line in lines[:_MAX_TITLE_LINES]]
     if found := find_header(titles, lambda cell: _column(0, cell).field == "member"):
         number, delimiter, _ = found
-        cells = next(csv.reader([lines[number]], delimiter=delimiter, skipinitialspace=True))
+        _, cells = next(split_rows(lines[number], delimiter, strict=False))
         return number + 1, delimiter, [each.strip() for each in cells]
     if all(_ADDRESS.fullmatch(line.strip()) for line in lines if line.strip()):
         return 0, ",", ["email"]
