@@ -39,7 +39,7 @@ from tallystick_admin.commands.addresses import (
     read_place,
 )
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import load_ledger_info, read_join_file
+from tallystick_admin.commands.join_steps import load_ledger_info, read_join_file
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
 from tallystick_ledger.governance.membership import Member, Membership

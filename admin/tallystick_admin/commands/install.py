@@ -17,7 +17,11 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest, prove_provider
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.genesis import operator_data, operator_facts, operator_key
-from tallystick_admin.commands.join import read_join_file, require_place, write_joining_profile
+from tallystick_admin.commands.join_steps import (
+    read_join_file,
+    require_place,
+    write_joining_profile,
+)
 from tallystick_admin.commands.newcomer import create_request, install_approved, require_certificate
 from tallystick_admin.founder_profile import (
     OPERATOR_FILE,

@@ -12,7 +12,7 @@ import typer
 
 from tallystick.cli.support.options import Options
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import load_ledger_info
+from tallystick_admin.commands.join_steps import load_ledger_info
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import RemovedError, WrongStoreError

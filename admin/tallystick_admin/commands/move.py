@@ -30,7 +30,7 @@ from tallystick_admin.commands.addresses import (
 )
 from tallystick_admin.commands.admit import sign
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import read_join_file, require_place, with_proposal
+from tallystick_admin.commands.join_steps import read_join_file, require_place, with_proposal
 from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_admin.node_status import POLL_S
 from tallystick_ledger.records import NodeOperation

@@ -17,7 +17,7 @@ from tallystick.keys.keyfile import read_key_file, write_key_file
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.bundles import prove_provider
 from tallystick_admin.commands.addresses import NodeAddresses
-from tallystick_admin.commands.join import initialise_joining, make_keys
+from tallystick_admin.commands.join_steps import initialise_joining, make_keys
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import PrincipalId, PublicKey, Signature, joined_operator_principal
 from tallystick_ledger.records import NodeOperation, Principal, PrincipalType

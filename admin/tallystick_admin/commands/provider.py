@@ -21,7 +21,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import AccessDenied, InvalidArgument
 from tallystick.reading.powers import Powers
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import load_ledger_info
+from tallystick_admin.commands.join_steps import load_ledger_info
 from tallystick_admin.commands.operator_keys import approve_key, request_key
 from tallystick_admin.providers.powers_report import powers_report
 from tallystick_admin.providers.removal import keys_left, plan_removal

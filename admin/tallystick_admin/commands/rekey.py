@@ -18,7 +18,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.admit import sign
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import make_keys
+from tallystick_admin.commands.join_steps import make_keys
 from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile

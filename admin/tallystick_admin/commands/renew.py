@@ -17,7 +17,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import load_ledger_info
+from tallystick_admin.commands.join_steps import load_ledger_info
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
 from tallystick_admin.saved_keys import LedgerKeys

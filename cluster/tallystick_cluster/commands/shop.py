@@ -18,7 +18,7 @@ from tallystick.texts.name_validation import require_distinct, require_name_size
 from tallystick.texts.settings_files import validate_settings
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import require_place
+from tallystick_admin.commands.join_steps import require_place
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_cluster.dev.directory import lock_directory
 from tallystick_cluster.interrupts import interrupt_on_signals

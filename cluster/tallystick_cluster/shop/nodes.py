@@ -13,7 +13,7 @@ from tallystick.cli.support.output import CommandFailed
 from tallystick.environment import MACHINE
 from tallystick.texts.members_files import read_kept
 from tallystick_admin.commands.addresses import parse_port
-from tallystick_admin.commands.join import require_place
+from tallystick_admin.commands.join_steps import require_place
 from tallystick_admin.commands.move import move
 from tallystick_admin.errors import ClusterError, NodeFailedError
 from tallystick_admin.node_status import POLL_S, all_statuses

@@ -24,7 +24,8 @@ from tallystick_admin import agreed_membership, pki
 from tallystick_admin.agreed_membership import agreed_restorations
 from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.admit import _check, _ensure_certificate
-from tallystick_admin.commands.join import _init_node, make_keys
+from tallystick_admin.commands.join import _init_node
+from tallystick_admin.commands.join_steps import make_keys
 from tallystick_admin.errors import ClusterError
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeOperation, Quorum

@@ -16,7 +16,8 @@ from tests.node.admin.invitation_samples import (
 
 from tallystick_admin import pki
 from tallystick_admin.commands.admit import _ensure_certificate
-from tallystick_admin.commands.join import _init_node, make_keys
+from tallystick_admin.commands.join import _init_node
+from tallystick_admin.commands.join_steps import make_keys
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeOperation, NodeRole
 from tallystick_node.admin import key_backup, previous_keys
