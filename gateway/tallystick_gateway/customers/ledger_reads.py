@@ -8,6 +8,8 @@ from typing import Final
 
 from tallystick import (
     AccessDenied,
+    AccountId,
+    AccountRow,
     AsyncClient,
     Cursor,
     KeyStatus,
@@ -112,3 +114,12 @@ async def _without_mandate(client: AsyncClient, members: Sequence[Member]) -> se
     mandates = {each.id: x for each in active if (x := each.payer().mandate)}
     rows = await client.rows.get(MandateRow, [*mandates.values()]) if mandates else []
     return {member for member, row in zip(mandates, rows, strict=True) if row is None}
+
+
+async def read_account(
+    client: AsyncClient, account: AccountId | str, signer: Signer
+) -> AccountRow | None:
+    """Returns an account, or None if the ledger lacks it or the signer may not read it."""
+    with suppress(AccessDenied):
+        return await client.accounts.get(account, signer=signer)
+    return None
