@@ -4,9 +4,7 @@ from asyncio import to_thread
 from collections.abc import Sequence
 from typing import Final
 
-from tallystick import PublicKey, Record
 from tallystick_gateway import limits
-from tallystick_gateway.customers import budgets, key_records
 from tallystick_gateway.customers.ledger_reads import read_ledger
 from tallystick_gateway.customers.reconcile import Reconciler
 from tallystick_gateway.customers.rules import team_full_error
@@ -29,22 +27,11 @@ async def make_room(reconciler: Reconciler, joining: Sequence[Member]) -> None:
     ledger = await read_ledger(client, team, (), owner, reconciler.unit)
     needed = {each.id for each in joining} | {each.id for each in known if each.is_active}
     freed = []
-    records: list[Record] = []
     for member in (x for x in known if x.identity in identities and x.id not in needed):
         own = ledger.limits.get(member.first_key, {}).values()
         is_recent = member.removed_at + _REMEMBERED_S >= ledger.now_ns // 10**9
         if not (is_recent and any(each.used_at(ledger.now_ns) for each in own)):
             freed.append(member)
-            records += map(key_records.end_limit, own)
-            for key in filter(ledger.is_active, (member.spend_key, member.anchor_key)):
-                public = PublicKey(bytes.fromhex(key))
-                records.append(key_records.revoke_key(public, owner.principal))
     if len(identities) - len(freed) > limits.MAX_TEAM_MEMBERS:
         raise team_full_error()
-    await budgets.send(client, owner, records)
-
-    def forget() -> None:
-        with database.change(is_bulk=True) as change:
-            members.save_plan(change, freed, [each.with_spend_key(None) for each in freed])
-
-    await to_thread(forget)
+    await reconciler.forget(freed, ledger, owner)

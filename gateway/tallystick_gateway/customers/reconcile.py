@@ -1,8 +1,10 @@
 """Carries out plans: reads the ledger, stores the new rows, sends the steps, and confirms the rows.
 
-This is the only code that changes a member's SPEND key, a budget or a limit. Rows are stored before
-anything is sent, and stay pending until they are confirmed. So whatever is interrupted is found and
-finished (`repair.py`). If the ledger refuses, the rows are put back.
+Rows are stored before anything is sent, and stay pending until they are confirmed. So whatever is
+interrupted is found and finished (`repair.py`). If the ledger refuses, the rows are put back.
+
+Only `custody.py` also ends a team's SPEND keys and limits: those of a lost database or of a thief.
+No row describes them, so no plan can.
 """
 
 from asyncio import to_thread
@@ -17,7 +19,9 @@ from tallystick import (
     AsyncClient,
     CapExceeded,
     Cursor,
+    PublicKey,
     Receipt,
+    Record,
     RecordRefused,
     Signer,
     TallystickError,
@@ -29,7 +33,7 @@ from tallystick.environment import MACHINE
 from tallystick.errors import OutcomeUnknown
 from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.customers import budgets, lost_changes
+from tallystick_gateway.customers import budgets, key_records, lost_changes
 from tallystick_gateway.customers.lease import lease
 from tallystick_gateway.customers.ledger_reads import read_ledger, read_restores
 from tallystick_gateway.customers.plan import (
@@ -124,6 +128,25 @@ class Reconciler:
             self._save(change, outcome.stored, done.team, done.members)
             if self.amounts:
                 lost_changes.record(database, self.amounts, done, outcome.restores, outcome.refusal)
+
+    async def forget(self, removed: Sequence[Member], ledger: LedgerRows, owner: Signer) -> None:
+        """Ends the keys and limits of removed members, and with them the count of their spending.
+
+        Unlike a plan, this changes the rows last, because they no longer name the keys afterwards.
+        """
+        records: list[Record] = []
+        for member in removed:
+            records += map(key_records.end_limit, ledger.limits.get(member.first_key, {}).values())
+            for key in filter(ledger.is_active, (member.spend_key, member.anchor_key)):
+                public = PublicKey(bytes.fromhex(key))
+                records.append(key_records.revoke_key(public, owner.principal))
+        await budgets.send(self.client, owner, records)
+
+        def save() -> None:
+            with self.database.change(is_bulk=True) as change:
+                members.save_plan(change, removed, [each.with_spend_key(None) for each in removed])
+
+        await to_thread(save)
 
     def _end(self, new: Plan, restores: Restores) -> None:
         """Revokes API keys before their members' rows follow the ledger, and so forget why."""
