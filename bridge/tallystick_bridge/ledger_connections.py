@@ -32,7 +32,6 @@ from tallystick.texts.address_book import load_book
 from tallystick.texts.escaping import escape_logs
 from tallystick_bridge import limits
 from tallystick_bridge.settings import Settings
-from tallystick_ledger.ids import NS_PER_S
 
 LOG: Final = logging.getLogger("tallystick.bridge")
 escape_logs("tallystick", LOG.name)
@@ -84,8 +83,8 @@ class Ledger:
                 expires soon after, even if this process was paused in between.
             signer: Defaults to the client's signer.
         """
-        life_s = min(limits.ENVELOPE_LIFE_S, self.genesis.max_lifetime_ns / NS_PER_S)
-        back_ns = int(limits.DATED_BACK_S * life_s / limits.ENVELOPE_LIFE_S * NS_PER_S)
+        life_s = min(limits.ENVELOPE_LIFE_S, self.genesis.max_lifetime_ns / limits.NS_PER_S)
+        back_ns = int(limits.DATED_BACK_S * life_s / limits.ENVELOPE_LIFE_S * limits.NS_PER_S)
         dated = replace(MACHINE, now_ns=lambda: decided_ns - back_ns)
         draft = Draft(self.client.ledger_id, signer or self.client.signer, life_s, dated)
         for record in records:
@@ -122,7 +121,7 @@ class Ledger:
         of the ledger `other`.
         """
         behind_ns = min(0, self.client.now_ns() - other.client.now_ns())
-        return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * NS_PER_S)
+        return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * limits.NS_PER_S)
 
 
 def decoded_record(entry: HistoryRecord) -> object:

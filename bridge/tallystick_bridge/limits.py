@@ -2,6 +2,8 @@
 
 from typing import Final
 
+NS_PER_S: Final = 1_000_000_000
+
 # Payments per round. They fit one envelope and one read, and a crash leaves at most this many paid
 # but uncaptured.
 ROUND_PAYMENTS: Final = 500

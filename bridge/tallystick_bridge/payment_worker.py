@@ -47,7 +47,6 @@ from tallystick_bridge.ledger_connections import LOG, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.payee_transfers import ConfirmedTransfer
 from tallystick_bridge.routes import Route, describe_blocked
-from tallystick_ledger.ids import NS_PER_S
 
 # Rejections that may be due to the payee. If the relayer's account is the cause, the mark fails
 # too.
@@ -218,7 +217,7 @@ class PaymentWorker:
         cancelled.
         """
         position = await self._route.position(2 * limits.POSITION_EVERY_S)
-        until_ns = decided_ns - limits.REMEMBERED_S * NS_PER_S
+        until_ns = decided_ns - limits.REMEMBERED_S * limits.NS_PER_S
         for is_read in (True, False):  # separately, or a new hold would restart an old one's search
             await self._look_up([p for p in payments if bool(p.read_until_ns) is is_read], until_ns)
         payments = [each for each in payments if each.done is None]
@@ -412,4 +411,4 @@ class PaymentWorker:
     def _oldest_age_s(self) -> float:
         now_ns, rows = self._here.client.now_ns(), (each.row for each in self._in_flight())
         made_ns = min((row.created_at_ns for row in rows if row is not None), default=now_ns)
-        return max(0, now_ns - made_ns) / NS_PER_S
+        return max(0, now_ns - made_ns) / limits.NS_PER_S

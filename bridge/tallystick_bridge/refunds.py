@@ -36,7 +36,6 @@ from tallystick_bridge import limits, payee_transfers
 from tallystick_bridge.ledger_connections import LOG, Ledger, decoded_record, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.routes import Route
-from tallystick_ledger.ids import NS_PER_S
 
 _REFUNDS: Final = HistoryFilter((Kind.REFUND,), Outcome.EXECUTED)
 _LEDGER_BYTES: Final = 4
@@ -280,7 +279,7 @@ async def _recent_refunds(ledger: Ledger, account: AccountId) -> list[HistoryRec
     """Returns an account's refunds from the period in which payments can still be corrected, oldest
     first.
     """
-    since_ns = ledger.client.now_ns() - limits.REFUNDS_FOR_S * NS_PER_S
+    since_ns = ledger.client.now_ns() - limits.REFUNDS_FOR_S * limits.NS_PER_S
     wanted = replace(_REFUNDS, since_ns=since_ns)
     size = limits.ROUND_PAYMENTS
     history = ledger.client.history(account, wanted=wanted, oldest_first=True, page_size=size)

@@ -30,7 +30,6 @@ from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits
 from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.settings import Settings
-from tallystick_ledger.ids import NS_PER_S
 
 _DESTINATIONS_SINCE: Final = 3  # the first rules version with destinations
 _PERCENT_DIGITS: Final = 4  # a percentage with four decimals is parts per million
@@ -154,7 +153,7 @@ class Route:
             )
             if self.max_in_flight < most:
                 raise InvalidArgument("max_in_flight must be at least max_amount.")
-            longest_s = here.genesis.hold_max_lifetime_ns // NS_PER_S
+            longest_s = here.genesis.hold_max_lifetime_ns // limits.NS_PER_S
             if self.terms.margin_s + limits.MIN_MARGIN_S > longest_s:
                 raise InvalidArgument(
                     f"margin_hours must be below {longest_s / 3600:g}, the maximum hold lifetime "
@@ -179,7 +178,7 @@ class Route:
     @property
     def _rate_until_ns(self) -> float:
         until = self._own.rate_until
-        return math.inf if until is None else int(until.timestamp()) * NS_PER_S
+        return math.inf if until is None else int(until.timestamp()) * limits.NS_PER_S
 
     def refusal(
         self, hold: HoldRow, destination: Destination, now_ns: int, *, may_pay: bool
@@ -198,7 +197,7 @@ class Route:
             return ReturnReason.AMOUNT
         if hold.captured or hold.maximum < self.terms.price(amount):
             return ReturnReason.PRICE
-        is_late = hold.expires_at_ns - now_ns < self.terms.margin_s * NS_PER_S
+        is_late = hold.expires_at_ns - now_ns < self.terms.margin_s * limits.NS_PER_S
         return ReturnReason.TOO_LATE if is_late else None
 
     async def offer(self) -> RouteOffer | None:
@@ -210,7 +209,7 @@ class Route:
         position, now_ns = await self._recent_position(), self.source.ledger.client.now_ns()
         if self.obstacle(position):
             return None
-        until_ns = min(now_ns + limits.OFFER_LIFE_S * NS_PER_S, self._rate_until_ns)
+        until_ns = min(now_ns + limits.OFFER_LIFE_S * limits.NS_PER_S, self._rate_until_ns)
         return replace(
             self.terms,
             most=min(self.terms.most, position.room),
@@ -268,7 +267,7 @@ class Route:
         obstacle = describe_blocked(self.source, source) or describe_blocked(self.target, target)
         # older nodes do not report it
         window_ns = status.reference_window_ns or there.genesis.reference_window_ns
-        is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * NS_PER_S
+        is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
         if not is_safe:
             obstacle = f"{there.name} keeps idempotency keys for less than an hour"
         return RouteBalances(

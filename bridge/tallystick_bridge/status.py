@@ -19,7 +19,6 @@ from tallystick_bridge.refunds import RefundNotReady, Refunds
 from tallystick_bridge.relayer import open_ledgers
 from tallystick_bridge.routes import Route, RouteBalances, open_route
 from tallystick_bridge.settings import Settings
-from tallystick_ledger.ids import NS_PER_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +140,7 @@ async def _open_disputes(route: Route) -> list[StatusItem]:
 
 async def _lost_payments(route: Route, days: float) -> list[StatusItem]:
     here, account = route.source.ledger, route.source.account
-    since_ns = max(0, here.client.now_ns() - int(days * 86_400) * NS_PER_S)
+    since_ns = max(0, here.client.now_ns() - int(days * 86_400) * limits.NS_PER_S)
     wanted = HistoryFilter(outcome=Outcome.EXECUTED, since_ns=since_ns)
     expired = {
         HoldId(effect.origin): entry.timestamp_ns
@@ -167,4 +166,4 @@ async def _lost_payments(route: Route, days: float) -> list[StatusItem]:
 
 
 def _age_s(ledger: Ledger, at_ns: int) -> int:
-    return max(0, ledger.client.now_ns() - at_ns) // NS_PER_S
+    return max(0, ledger.client.now_ns() - at_ns) // limits.NS_PER_S
