@@ -1,6 +1,7 @@
 """The example "One hold for many calls" of docs/operations/deploy.md runs on a real node."""
 
-import ast
+import runpy
+import textwrap
 
 import pytest
 from tests.distance.ledgers import run
@@ -46,7 +47,8 @@ async def serve(request):
 
 async def test_one_hold_and_one_capture_pay_for_a_hundred_calls(home):
     example = dict(FENCE.findall(section("operations/deploy.md", "Capacity planning")))["python"]
-    program = compile(example, "deploy.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+    program = home / "example.py"
+    program.write_text("async def main():\n" + textwrap.indent(example, "    "))
     alice, shop = (read_key_file(home / f"keys/{x}.key").signer() for x in ("alice", "shop"))
     async with AsyncClient.from_profile(home, key="alice") as client:
         names = {
@@ -60,7 +62,7 @@ async def test_one_hold_and_one_capture_pay_for_a_hundred_calls(home):
             "session": requests(),
             "serve": serve,
         }
-        await eval(program, names)
+        await runpy.run_path(str(program), names)["main"]()
         earned = await client.accounts.balance("shop.usd", signer=shop)
         assert earned == client.read_amount("0.003 USD")
         assert await client.accounts.balance("alice.usd") == client.read_amount("0.997 USD")
