@@ -8,6 +8,7 @@ from typing import Final
 from tallystick.cli.support.payout_cells import NUMBER, SCALE, Payer, currencies_in, quote
 from tallystick.cli.support.payout_columns import Column, Columns, cell_at, role_of
 from tallystick.cli.support.payout_keys import comment_mark
+from tallystick.cli.support.payout_units import is_quantity
 from tallystick.errors import InvalidArgument
 from tallystick.texts.csv_tables import CsvTable
 from tallystick_ledger.errors import SavedTextError
@@ -23,6 +24,8 @@ _AFTER_COMMA: Final = re.compile(
 _PLAIN_NUMBER: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 # Too long for cents or for a group of thousands.
 _LONG_INTEGER: Final = re.compile(r"[0-9]{4,}")
+# The numbers under such a heading can start with a zero.
+_CODE_HEADING: Final = re.compile("^(pin|otp|zip|plz)|(pin|code)$|verification|phone|邮编|验证码")
 _TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
 
 
@@ -51,7 +54,10 @@ class TextCheck:
         self._table, self._columns, self._payer = table, columns, payer
         after_amount = columns.amount.index + 1
         self._following = next((x for x in columns.others if x.index == after_amount), None)
-        self._shortest_number = _shortest_number(columns.amount, self._following)
+        self._own_numbers = (
+            _own_numbers(columns.amount, self._following) if self._following else set()
+        )
+        self._has_quantity = bool(self._following and is_quantity(self._following))
 
     def check_header(self) -> None:
         """Raises `SavedTextError` if a payment is above the header, or inside a heading."""
@@ -106,23 +112,24 @@ class TextCheck:
         joined = f"{amount},{following}"
         if "".join(joined.split()) not in "".join("".join(self._lines_of(line, cells)).split()):
             return ""  # quotation marks separate the cells
-        if len(cells) == width and self._fits_following_column(following):
+        fits_column = following in self._own_numbers or self._is_quantity_with_unit(cells)
+        if len(cells) == width and fits_column:
             return ""
         return (
             f"The amount could be {quote(amount)} or {quote(joined)}. Write it without a comma. "
             "If these are two cells, make the amount the last column."
         )
 
-    def _fits_following_column(self, cell: str) -> bool:
-        """Whether a cell is like the numbers that certainly belong to its column."""
-        if self._shortest_number is None:
-            return False
-        if _LONG_INTEGER.fullmatch(cell):
-            return True
+    def _is_quantity_with_unit(self, cells: Sequence[str]) -> bool:
+        """Whether a row continues like `8,GB`. A split amount would move the number to `unit`."""
+        index = self._columns.amount.index + 2
+        has_unit = any(x.index == index and x.role == "unit" for x in self._columns.others)
+        unit = cell_at(cells, index)
         return (
-            cell.isdecimal()
-            and not cell.startswith("00")
-            and (len(cell) >= self._shortest_number - 1)
+            has_unit
+            and self._has_quantity
+            and unit[:1].isalpha()
+            and not self._payer.units_in(unit)
         )
 
     def _lines_of(self, last_line: int, cells: Sequence[str]) -> list[str]:
@@ -147,18 +154,22 @@ def _may_be_one_number(amount: str, following: str) -> bool:
     return bool(_BEFORE_COMMA.fullmatch(amount) and _AFTER_COMMA.fullmatch(following))
 
 
-def _shortest_number(amount: Column, following: Column | None) -> int | None:
-    """Returns the length of the shortest number that certainly belongs to the following column.
+def _own_numbers(amount: Column, following: Column) -> set[str]:
+    """Returns the numbers that belong to the following column even after a whole amount.
 
-    Returns None if nothing shows that this column holds numbers.
+    Up to three digits never do, whatever the other rows have: they could be cents or thousands.
     """
-    if following is None or not all(map(_PLAIN_NUMBER.fullmatch, following.values)):
-        return None
+    numbers = [*filter(_LONG_INTEGER.fullmatch, following.cells)]
+    if _CODE_HEADING.search(following.word):
+        return {*numbers}
+    if not all(map(_PLAIN_NUMBER.fullmatch, following.values)):
+        return set()
     certain = [
         cell
         for before, cell in zip(amount.cells, following.cells, strict=True)
-        if cell and not _may_be_one_number(before, cell)
+        if _LONG_INTEGER.fullmatch(cell) and not _may_be_one_number(before, cell)
     ]
-    if not following.is_free_text:
-        certain += (x for x in following.values if _LONG_INTEGER.fullmatch(x) and x[0] != "0")
-    return min(map(len, certain), default=None)
+    if not any(each.startswith("0") for each in certain):
+        numbers = [each for each in numbers if not each.startswith("0")]
+    are_typical = 2 * len(numbers) > sum(map(bool, following.cells))
+    return {*numbers} if certain or (are_typical and not following.is_free_text) else set()

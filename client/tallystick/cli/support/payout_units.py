@@ -4,7 +4,7 @@
 |---|---|
 | a title above the header | must be the account's unit |
 | the amount's heading or cell | must be the account's unit, and states it |
-| a column `currency`, or a column `unit` that is about money | the same |
+| a column `currency` or `Amount in`, or a column `unit` that is about money | the same |
 | any other column of currencies | must be the account's unit, unless the row's unit is stated |
 """
 
@@ -30,13 +30,14 @@ _CURRENCY_HEADING: Final = re.compile(
     "|w(ä|ae?)hrung|валюта|[币幣]|通貨|통화"
 )
 _QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|^count$|tokens|hours|menge|数量|用量")
-_SCALE_HEADING: Final = re.compile("^units$|scale|denom")
+_SCALE_HEADING: Final = re.compile("^units$|scale|denom|^(amount|金额)(in|type|units?|单位)$")
+_IN_WORDS_HEADING: Final = re.compile("words|text|大写")
 _SYMBOL: Final = re.compile(r"[A-Z]{3,8}")
 # Under the heading `unit`, these are the amount's unit.
 _MONEY_WORD: Final = re.compile(
     r"[分角厘]|积分|.*\b(credit|point|coin|bitcoin|sat|satoshi|g?wei|step)s?", re.IGNORECASE
 )
-# So are these, unless the file has a quantity that they could describe: CRD, kUSD, 1000, tokens.
+# So are these, unless they are next to a quantity: CRD, kUSD, 1000, tokens.
 _MAY_BE_MONEY: Final = re.compile(r"\S*[A-Z]{3}|[!-~]{1,3}|[0-9.,' ]+|[千万]|(?i:.*tokens?)")
 _PLACEHOLDER: Final = re.compile(r"[-?/. ]*|n/?a|none|null|tbd", re.IGNORECASE)
 # A column of currencies has few distinct cells, so only the most common ones are classified.
@@ -137,17 +138,36 @@ class UnitCheck:
         """Whether a column is the amount's unit, and not that of a quantity such as GPU hours."""
         if column.role == "currency":
             return True
-        if not _is_named_unit(column):
-            return bool(_SCALE_HEADING.search(column.word)) and _has_scale(column)
-        if _has_scale(column):
-            return True
+        if column.role == "unit":
+            return self._is_about_money(column, others)
         cells = _common_cells(column)
-        if any(self._mentioned_units(cell) or _MONEY_WORD.fullmatch(cell) for cell in cells):
+        if _IN_WORDS_HEADING.search(column.word):
+            return column.role == "amount" and any(map(SCALE.fullmatch, cells))
+        if column.role == "amount":
+            return bool(cells)
+        if not _SCALE_HEADING.search(column.word):
+            return False
+        # Plain currencies are left to `_holds_currencies`, and `500 credits` is a quantity.
+        names = [x for x in cells if not self._payer.units_in(x) and not re.match("[1-9]", x)]
+        return any(map(self._is_denomination, names))
+
+    def _is_about_money(self, unit: Column, others: Sequence[Column]) -> bool:
+        cells = _common_cells(unit)
+        if any(self._is_denomination(cell) or self._mentioned_units(cell) for cell in cells):
             return True
-        is_beside_amount = column.index == self._amount.index + 1
-        if column.role == "unit" and not is_beside_amount and any(map(_is_quantity, others)):
+        follows_amount = unit.index == self._amount.index + 1
+        neighbors = (each for each in others if abs(each.index - unit.index) == 1)
+        if not follows_amount and any(map(is_quantity, neighbors)):
             return False
         return any(map(_MAY_BE_MONEY.fullmatch, cells))
+
+    def _is_denomination(self, cell: str) -> bool:
+        """Whether a cell is like `cents`, `credits` or `kUSD`, unlike `million tokens`."""
+        has_scale = SCALE.search(cell) and "token" not in cell.lower()
+        ends_in_code = cell.upper().endswith(self._symbol) or (
+            _SYMBOL.fullmatch(cell[-3:]) and self._payer.units_in(cell[-3:])
+        )
+        return bool(has_scale or ends_in_code or _MONEY_WORD.fullmatch(cell))
 
     def _holds_currencies(self, column: Column) -> bool:
         cells = _common_cells(column)
@@ -189,21 +209,7 @@ def _common_cells(column: Column) -> dict[str, int]:
     return {cell: count for cell, count in counts if not _PLACEHOLDER.fullmatch(cell)}
 
 
-def _is_named_unit(column: Column) -> bool:
-    """Whether a column is `unit` or one like `amount_unit`, unlike `Amount in words`."""
-    if column.role != "amount":
-        return column.role == "unit"
-    if re.search("unit|scale|denom|单位", column.word):
-        return True
-    return any(SCALE.match(x) or _MONEY_WORD.fullmatch(x) for x in _common_cells(column))
-
-
-def _has_scale(column: Column) -> bool:
-    """Whether a cell says `cents` or `thousands`, but not of tokens."""
-    return any(SCALE.search(x) and "token" not in x.lower() for x in _common_cells(column))
-
-
-def _is_quantity(column: Column) -> bool:
+def is_quantity(column: Column) -> bool:
     if not _QUANTITY_HEADING.search(column.word):
         return False
     return bool(column.values) and all(map(NUMBER.fullmatch, column.values))
