@@ -7,9 +7,10 @@ them over. So a crash adds all members or none.
 
 import json
 from asyncio import to_thread
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
+from itertools import count
 
 from tallystick import (
     AccessDenied,
@@ -103,10 +104,10 @@ def identify(
         else:
             is_main = request.identity == MAIN and request.is_lead
             identity = MAIN if is_main else rules.normalize(request.identity or request.name)
+            if old:
+                identity = _identity_for_name(identity, old, known, by_tag)
             new = new_applicant(team, replace(request, identity=identity))
             member = known.setdefault(identity, new.member)
-            if old and (member.is_active or member.id == old.member.id):
-                raise rules.already_member_error(identity)  # whose limits must not change
             applicant = Applicant(request, member, by_tag.get(member.id), namesake=old)
         if not rules.may_manage(by, applicant.member):
             raise NotFound(f"Customer {team.name} not found.")
@@ -116,6 +117,23 @@ def identify(
     admitted = [each.admit(team, each.member, lead) for each in found.values()]
     key_changes.require_free(database, [key.name for _, key in admitted])
     return [*found.values()]
+
+
+def _identity_for_name(
+    name: str, namesake: LoadedKey, known: Mapping[str, Member], by_tag: Mapping[str, StoredKey]
+) -> str:
+    """Returns the identity of the member that a revoked key's name makes.
+
+    It is numbered if the name is that of the key's former member or of an active member, because
+    their limits must not change.
+    """
+    holder = known.get(name)
+    if holder is None or not (holder.is_active or holder.id == namesake.member.id):
+        return name
+    if (own_key := by_tag.get(holder.id)) and not own_key.revoked_at:
+        raise rules.already_member_error(name)
+    numbered = (f"{name} ({number})" for number in count(2))
+    return next(each for each in numbered if each not in known or not known[each].joined_at)
 
 
 async def with_inherited_budget(

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
+from tallystick_gateway.customers.rules import has_named_its_member
 from tallystick_gateway.store import terms
 from tallystick_gateway.store.api_keys import MAIN, ApiKey, ApiKeys, Restrictions
 from tallystick_gateway.store.key_rows import why_unusable
@@ -14,7 +15,7 @@ def after_adding(keys: ApiKeys, name: str) -> str | None:
     *earlier, key = keys.select(name=name)
     found = _unusable(keys, [key])
     earlier = [each for each in earlier if each.account == key.account]
-    if earlier and key.member == name:
+    if earlier and has_named_its_member(key):
         if _was_revoked_main_key(keys, earlier):
             found.append(
                 f"{name} is an ordinary member. For a new main key, revoke {name}, and create it "

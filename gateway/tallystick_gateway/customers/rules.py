@@ -127,11 +127,16 @@ def with_leads_terms(team: Customer, member: Member, given: Terms) -> Member:
     return replace(member, lead_terms={**member.lead_terms, **given})
 
 
+def has_named_its_member(key: ApiKey) -> bool:
+    """Whether a key's name is its member's identity, which may be numbered as in `alice (2)`."""
+    return re.sub(r" \([0-9]+\)$", "", key.member) == key.name
+
+
 def restores_main_key(latest: ApiKey, main_keys: Sequence[ApiKey], request: NewMember) -> bool:
     """Whether a request asks for the revoked main key, whose name has since made an ordinary
     member. `latest` is the last key with the request's name.
     """
-    if not request.is_lead or latest.member != latest.name:
+    if not request.is_lead or not has_named_its_member(latest):
         return False
     had_name = any(each.name == request.name for each in main_keys)
     return had_name and all(each.revoked_at for each in main_keys)

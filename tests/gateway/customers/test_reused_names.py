@@ -68,15 +68,25 @@ async def test_a_former_member_with_the_copys_name_widens_nothing(seller, team):
     assert await budget_of(seller, team, "ci") == {"daily": 0, "monthly": 5}
 
 
-async def test_a_copy_with_its_members_identity_as_name_changes_nobody(seller, team):
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_a_copy_named_after_its_member_makes_a_new_member(seller, team, is_removed):
     service = seller.service
-    await service.add(team, [NewMember("alice", name="own")])
+    await service.add(team, [NewMember("alice", {"daily": 9, "monthly": 500}, "own")])
     service.keys.make_copy("alice", "own", Restrictions(models=["a"]))
     service.keys.make_copy("other", "own")
-    await service.revoke("own")
-    with pytest.raises(AlreadyTaken):
+    with pytest.raises(AlreadyTaken, match="already a member"):
         await create_again(seller, team, "alice")
-    assert service.keys.get("other").models == ()
+    await (service.remove(team, "alice") if is_removed else service.revoke("own"))
+
+    key = await create_again(seller, team, "alice")
+    assert (key.member, key.models) == ("alice (2)", ("a",))
+    assert "is a new member" in key_warnings.after_adding(service.keys, "alice")
+    assert await budget_of(seller, team, key.member) == {"daily": 9, "monthly": 300, "total": 900}
+    assert (await service.member(team, "alice")).id == key.member_id
+    assert (await create_again(seller, team, "alice")).member_id == key.member_id
+
+    assert (await create_again(seller, team, "own")).models == ()
+    assert await budget_of(seller, team, "alice") == {"daily": 9, "monthly": 500}
 
 
 async def test_an_expired_copy_stays_expired_with_a_warning(seller, team):
