@@ -30,7 +30,7 @@ from types import MappingProxyType
 from typing import Final
 
 from tallystick import ConfigurationError, TallystickError
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 __all__ = [
     "ApiError",
@@ -259,7 +259,7 @@ class UpstreamError(ApiError):
     """
 
     is_refusal = is_denial = needs_other_account = False
-    is_about_tokens = False  # as a limit on tokens per minute is, unlike one on requests
+    limit = VendorLimit.UNKNOWN
     server_status = 0
     retry_after_s = 0.0  # as the server has asked
     fault = ServerFault.BAD_RESPONSE

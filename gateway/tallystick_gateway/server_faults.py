@@ -17,3 +17,11 @@ class ServerFault(Enum):
     REFUSED = auto()
     FAILED = auto()
     BAD_RESPONSE = auto()
+
+
+class VendorLimit(Enum):
+    """What an exceeded limit counts, according to the text of the vendor's error."""
+
+    UNKNOWN = auto()
+    OUTPUT = auto()  # tokens, including the output cap
+    INPUT = auto()  # requests or input tokens, so a lower cap does not help

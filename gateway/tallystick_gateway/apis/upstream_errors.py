@@ -13,7 +13,7 @@ from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.errors import UpstreamError
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.settings import Route
 
 CONTEXT_LENGTH: Final = "context_length_exceeded"
@@ -71,6 +71,14 @@ _SIGNED: Final = re.compile(
     r"|(corrupted|invalid) thought.signature|thought.signature is not valid",
     re.IGNORECASE,
 )
+# Anthropic advises fewer tokens, whichever limit was exceeded.
+_LIMIT_ADVICE: Final = re.compile(r"reduce the prompt length[\w ]{0,60}", re.IGNORECASE)
+_INPUT_LIMIT: Final = re.compile(
+    r"(input|prompt).?tokens?|requests?.?per.?(sec|min|hour|day)|\b(rp[smhd]|qp[sm]|itpm)\b"
+    r"|number of requests|(call|request) rate limit|concurren",
+    re.IGNORECASE,
+)
+_TOKEN_LIMIT: Final = re.compile(r"token|\bo?tp[md]\b", re.IGNORECASE)
 _BUSY: Final = frozenset({429, 503, 529})
 # For errors inside a stream, which have no status of their own.
 _STATUS_BY_NAME: Final = {
@@ -104,8 +112,15 @@ def upstream_error(
     text = str(error)[: limits.MAX_ERROR_BYTES]
     converted.server_status, converted.retry_after_s = status, _seconds_of(retry_after)
     converted.fault = _account_fault(status, text) if converted.is_denial else _fault(status, text)
-    converted.is_about_tokens = "token" in text.lower()
+    converted.limit = _limit_in(text)
     return converted
+
+
+def _limit_in(text: str) -> VendorLimit:
+    rest, input_count = _INPUT_LIMIT.subn("", _LIMIT_ADVICE.sub("", text))
+    if _TOKEN_LIMIT.search(rest):
+        return VendorLimit.UNKNOWN if input_count else VendorLimit.OUTPUT
+    return VendorLimit.INPUT if input_count else VendorLimit.UNKNOWN
 
 
 def _seconds_of(retry_after: str) -> float:

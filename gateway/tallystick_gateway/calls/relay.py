@@ -299,9 +299,7 @@ class Relay:
         cap = Cap(request.cap, request.is_cap_added)
         call = Failed(how, fault, self._form, cap, had_output=self._tracker.has_output)
         if isinstance(error := self._error, UpstreamError):
-            call = call._replace(
-                retry_after_s=error.retry_after_s, is_about_tokens=error.is_about_tokens
-            )
+            call = call._replace(retry_after_s=error.retry_after_s, limit=error.limit)
         # What the customer has asked for beyond one cap, which a vendor counts too.
         own_tokens = request.prompt_estimate() + request.output_bound - request.cap
         self._upstream.health.failed(self._caller.customer, call, own_tokens)

@@ -12,7 +12,7 @@ from typing import NamedTuple, Self
 
 from tallystick_gateway import limits
 from tallystick_gateway.routing.tally import Failure
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 
 class Evidence(Enum):
@@ -23,6 +23,8 @@ class Evidence(Enum):
     STREAK = auto()
     SEVERAL_CUSTOMERS = auto()
     STREAK_OF_SEVERAL = auto()
+    LISTED_CAP = auto()  # a cap is refused again, which can hide an outage
+    SERVED_CAP = auto()  # while a cap is listed, a lower one is no longer served
     TEST = auto()
 
 
@@ -32,6 +34,7 @@ class Cause(NamedTuple):
     fault: ServerFault
     evidence: Evidence
     how: Failure | None = None  # a slow server has many silent calls, but only a hang times out
+    limit: VendorLimit = VendorLimit.UNKNOWN  # an empty account no longer asks for a lower cap
 
 
 class _Pause(NamedTuple):
@@ -59,9 +62,6 @@ class Backoff:
         if pause := self._pause(cause, now):
             return max(self.retry_at, self.empty_at - burst_s / 2, pause.ends_at)
         return max(self.retry_at, self.empty_at - burst_s)
-
-    def has_tested(self, fault: ServerFault) -> bool:
-        return any(cause.fault is fault for cause in self.pauses)
 
     def doubled(self, cause: Cause, now: float, longest_s: float) -> Self:
         """Starts a cause's next pause."""

@@ -15,7 +15,7 @@ from tallystick_gateway.routing.server_state import (
     is_demoted,
 )
 from tallystick_gateway.routing.tally import Failure, Tally
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 _SMOOTHING: Final = 0.2
 
@@ -76,9 +76,9 @@ class UpstreamHealth:
 
     def _is_of_added_cap(self, call: Failed, own_tokens: int) -> bool:
         """`own_tokens` is what the request asks of the vendor apart from that cap."""
-        if call.how is not Failure.REFUSED_CAP or not call.cap.is_added:
+        if not (call.may_be_of_cap and call.cap.is_added):
             return False
-        may_be_burst = call.fault is ServerFault.BUSY and not call.is_about_tokens
+        may_be_burst = call.fault is ServerFault.BUSY and call.limit is VendorLimit.UNKNOWN
         if may_be_burst and self.tally.has_served_cap(call.cap.tokens, self._clock()):
             return False
         return own_tokens < call.cap.tokens

@@ -22,7 +22,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.routing.backoff import Backoff, Cause, Evidence
 from tallystick_gateway.routing.diagnosis import CallForm, Cap, Diagnosis, Finding, Step, all_forms
 from tallystick_gateway.routing.tally import Failure, Tally
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 # A server with one of these faults may be able to serve other customers.
 PARTIAL_FAULTS: Final = {ServerFault.STALL, ServerFault.CAP}
@@ -52,7 +52,11 @@ class Failed(NamedTuple):
     cap: Cap
     retry_after_s: float = 0.0
     had_output: bool = False
-    is_about_tokens: bool = False  # according to the text of the error
+    limit: VendorLimit = VendorLimit.UNKNOWN
+
+    @property
+    def may_be_of_cap(self) -> bool:
+        return self.how is Failure.REFUSED_CAP and self.limit is not VendorLimit.INPUT
 
 
 class ListMissing(NamedTuple):
@@ -184,28 +188,26 @@ def _after_served(state: ServerState, call: Served) -> ServerState:
 def _after_failed(state: ServerState, call: Failed, now: float, tally: Tally) -> ServerState:
     if call.had_output:
         state = _with_form(state, call.form)
-    if not _is_news(state, call):
+    if state.fault is call.fault:
         return state
     # A cap that a single customer has chosen is that customer's own problem.
     is_common = call.cap.is_added or tally.has_several(call.how)
     is_high = call.cap.tokens > limits.TEST_CALL_TOKENS
-    cap = call.cap if call.how is Failure.REFUSED_CAP and is_common and is_high else None
+    cap = call.cap if call.may_be_of_cap and is_common and is_high else None
     # The request may have provoked the header, which must not stop the tests for long.
     wait_s = max(limits.TEST_AFTER_S, min(call.retry_after_s, limits.MAX_FREE_TEST_PAUSE_S))
-    cause = Cause(call.fault, _evidence(tally, call.how), call.how)
+    cause = Cause(call.fault, _evidence(state, call, now, tally), call.how, call.limit)
     return _plan(state, _Planned(cause, now, now + wait_s, call.form, cap))
 
 
-def _is_news(state: ServerState, call: Failed) -> bool:
-    """Whether the current finding does not explain a failed call."""
-    if call.how is Failure.REFUSED_CAP and 0 < state.refused_cap <= call.cap.tokens:
-        return not state.backoff.has_tested(call.fault)
-    return state.fault is not call.fault
-
-
-def _evidence(tally: Tally, how: Failure) -> Evidence:
+def _evidence(state: ServerState, call: Failed, now: float, tally: Tally) -> Evidence:
+    if state.refused_cap and call.may_be_of_cap:
+        if call.cap.tokens >= state.refused_cap:
+            return Evidence.LISTED_CAP
+        if tally.has_served_cap(call.cap.tokens, now):
+            return Evidence.SERVED_CAP
     is_streak = tally.streak >= limits.MANY_FAILURES
-    if tally.has_several(how):
+    if tally.has_several(call.how):
         return Evidence.STREAK_OF_SEVERAL if is_streak else Evidence.SEVERAL_CUSTOMERS
     return Evidence.STREAK if is_streak else Evidence.ONE_CALL
 
@@ -254,7 +256,9 @@ def _start_test(
             forms.sort(key=lambda each: each != form)
     backoff = state.backoff
     if planned.cause.evidence is not Evidence.TEST:  # that pause starts when the test has failed
-        backoff = backoff.doubled(planned.cause, now, limits.MAX_TEST_PAUSE_S)
+        # Only a test can tell a low account from an empty one, so it runs as often as is allowed.
+        longest_s = limits.BILLED_TEST_EVERY_S if state.refused_cap else limits.MAX_TEST_PAUSE_S
+        backoff = backoff.doubled(planned.cause, now, longest_s)
     test = Diagnosis(now, tuple(forms), cap, state.fault, state.first_step)
     return replace(state, planned=None, test=test, backoff=backoff)
 

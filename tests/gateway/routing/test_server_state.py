@@ -5,6 +5,8 @@ from itertools import pairwise
 
 import pytest
 
+from tallystick_gateway import Route
+from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.routing.diagnosis import CallForm, Cap, Finding
 from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.routing.server_state import (
@@ -50,6 +52,12 @@ class Server:
 
     def fail(self, fault, how=Failure.REFUSAL, customer=b"ann", cap=OWN_CAP, retry_after_s=0):
         self.health.failed(customer, Failed(how, fault, CHAT, cap, retry_after_s))
+
+    def refuse(self, status, message, cap=ADDED_CAP):
+        route = Route(upstream="http://127.0.0.1/v1", max_output=9)
+        error = upstream_error(route, "m", {"error": {"message": message}}, status)
+        call = Failed(Failure.REFUSED_CAP, error.fault, CHAT, cap, limit=error.limit)
+        self.health.failed(b"ann", call)
 
     def wait(self, seconds, step_s=1):
         for _ in range(seconds // step_s):
@@ -247,10 +255,66 @@ def test_a_refused_cap_does_not_hide_an_outage(fault, cap):
     assert [*server.listed_at] == [Fault.CAP, fault]
 
 
-@pytest.mark.parametrize("is_about_tokens", [False, True])
-def test_a_burst_of_requests_is_not_blamed_on_a_cap_that_was_served(is_about_tokens):
-    server, call = Server(), Failed(Failure.REFUSED_CAP, Fault.BUSY, CHAT, ADDED_CAP)
-    server.serve(cap=ADDED_CAP.tokens)
-    for _ in range(9):
-        server.health.failed(b"ann", call._replace(is_about_tokens=is_about_tokens))
-    assert bool(server.health.tally.failing_calls(60)) == is_about_tokens
+LOW_CREDIT = "This request requires more credits, or fewer max_tokens."
+
+
+@pytest.mark.parametrize("low_s", [3_000, 20_040, DAY_S])
+@pytest.mark.parametrize(
+    ("is_repeated", "message", "cap", "delay_s"),
+    [
+        pytest.param(False, LOW_CREDIT, ADDED_CAP, 5, id="after a quiet time"),
+        pytest.param(True, "Insufficient credits.", ADDED_CAP, 5, id="another error"),
+        pytest.param(True, LOW_CREDIT, OWN_CAP, 5, id="a cap that was served"),
+        pytest.param(True, LOW_CREDIT, ADDED_CAP, 1_440, id="no sign of a change"),
+    ],
+)
+def test_a_low_account_that_runs_empty_is_listed(low_s, is_repeated, message, cap, delay_s):
+    server = Server(lambda test: refusal(Fault.CREDIT) if test.cap == ADDED_CAP else PASS)
+    server.refuse(402, LOW_CREDIT)
+    while server.now < low_s:
+        server.wait(120, 60)
+        server.serve()
+        if is_repeated:
+            server.refuse(402, LOW_CREDIT)
+    assert ([*server.listed_at], server.health.is_unhealthy) == ([Fault.CAP], False)
+    assert server.billed < 75
+    server.answer = lambda _: refusal(Fault.CREDIT)
+    server.refuse(402, message, cap)
+    server.wait(delay_s, 5)
+    assert ([*server.listed_at], server.health.is_unhealthy) == ([Fault.CAP, Fault.CREDIT], True)
+
+
+ADVICE = " Please reduce the prompt length or the maximum tokens requested, or try again later."
+ANTHROPIC = "This request would exceed the rate limit for your organization of {} per minute."
+OPENAI = "Rate limit reached for gpt-4o on {}: Limit 500, Used 500. Please try again in 120ms."
+
+
+@pytest.mark.parametrize(
+    ("message", "is_blamed_at_first", "is_blamed_once_served"),
+    [
+        (ANTHROPIC.format("50 requests") + ADVICE, False, False),
+        (ANTHROPIC.format("30,000 input tokens") + ADVICE, False, False),
+        (ANTHROPIC.format("8,000 output tokens") + ADVICE, True, True),
+        ("Number of concurrent connections has exceeded your rate limit." + ADVICE, False, False),
+        (OPENAI.format("requests per min (RPM)"), False, False),
+        (OPENAI.format("tokens per min (TPM)"), True, True),
+        ("Quota exceeded for metric: generate_content_paid_tier_input_token_count", False, False),
+        ("Requests have exceeded call rate limit of your current pricing tier.", False, False),
+        ("Requests have exceeded token rate limit of your current pricing tier.", True, True),
+        ("Too many requests.", True, False),
+    ],
+)
+def test_a_burst_is_blamed_on_the_added_cap_only_if_the_limit_may_count_it(
+    message, is_blamed_at_first, is_blamed_once_served
+):
+    for served_cap, is_blamed in (
+        (OWN_CAP, is_blamed_at_first),
+        (ADDED_CAP, is_blamed_once_served),
+    ):
+        server = Server()
+        server.serve(cap=served_cap.tokens)
+        for _ in range(9):
+            server.refuse(429, message)
+        server.wait(20)
+        assert bool(server.health.tally.failing_calls(server.now)) == is_blamed
+        assert any(each.high_cap for each in server.tests) == is_blamed_at_first
