@@ -124,7 +124,7 @@ def _identity_for_name(
 ) -> str:
     """Returns the identity of the member that a revoked key's name makes.
 
-    It is numbered if the name is that of the key's former member or of an active member, because
+    It is numbered if the name belongs to the key's former member or to an active member, because
     their limits must not change.
     """
     holder = known.get(name)
