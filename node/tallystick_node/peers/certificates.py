@@ -36,6 +36,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from tallystick_core import ServerCertificate
 
+from tallystick_node.environment import Environment
 from tallystick_node.errors import WrongStoreError
 from tallystick_node.limits import CERTIFICATE_CHECK_S, CERTIFICATE_WARNING_DAYS
 from tallystick_node.peers.identity import (
@@ -158,9 +159,14 @@ def trusted_authorities(identity: NodeIdentity) -> bytes:
     return current_credentials(identity).ca_pem
 
 
+def _now_s() -> float:
+    """Ignores a short jump of the clock, which must not make the node unready."""
+    return Environment.wall_clock.now_ns() / 1e9
+
+
 def seconds_left(identity: NodeIdentity) -> float:
     """Returns the seconds until the node's certificate expires, negative if expired."""
-    return _expiry_s(current_certificate(identity)) - time.time()
+    return _expiry_s(current_certificate(identity)) - _now_s()
 
 
 def ca_seconds_left(identity: NodeIdentity) -> float:
@@ -168,7 +174,7 @@ def ca_seconds_left(identity: NodeIdentity) -> float:
 
     Negative if that CA has expired or is no longer trusted.
     """
-    return _ca_expiry_s(current_certificate(identity), trusted_authorities(identity)) - time.time()
+    return _ca_expiry_s(current_certificate(identity), trusted_authorities(identity)) - _now_s()
 
 
 @lru_cache(maxsize=16)

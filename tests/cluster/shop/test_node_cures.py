@@ -107,8 +107,10 @@ def test_a_wrong_clock_and_log_time_that_is_ahead(place):
         place.pass_days((then_s - place.now_ns() / 1e9) / DAY_S + 450)
 
     gateway = place.shop.gateway
-    place.set_error(2)
+    place.set_error(900)  # past the certificate's end
     eventually(lambda: "has jumped" in (place.shop.directory / "node-1/node.log").read_text())
+    with Client.from_profile(place.shop.directory, key=gateway / "meter.key") as client:
+        eventually(lambda: not client.health(client.endpoints[0]).not_ready)
     place.set_error(0)
     with cured(gateway, ProblemKind.NODE_CLOCK):
         place.pass_days(601 / DAY_S)
