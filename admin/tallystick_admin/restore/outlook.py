@@ -6,8 +6,15 @@ from typing import Final
 
 from tallystick.cli.support.formatting import counted, moment, name_nodes
 from tallystick_admin.restore.advice import alternatives
-from tallystick_admin.restore.plan import End, Facts, Plan, Stage, may_be_absent, rival_majority
-from tallystick_ledger.governance.restore import Restoration, check_signatures
+from tallystick_admin.restore.plan import (
+    Facts,
+    Plan,
+    Stage,
+    may_be_absent,
+    may_have_forked,
+    rival_majority,
+)
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.records import NodeRole
 from tallystick_ledger.state_rows import NodeRow
 
@@ -56,8 +63,7 @@ def describe_replacement(old: Plan, new: Plan) -> str:
     if not facts.decisions or (replaced := facts.decisions[-1]).text == kept[-1]:
         return ""
     text = "the earlier plan. Tell its signers, and stop and move aside any node created from it"
-    is_rival = replaced.text not in kept and End.of(replaced).size < facts.end.size
-    if is_rival and not check_signatures(replaced, facts.genesis).missing:  # even if it has expired
+    if replaced.text not in kept and may_have_forked(replaced, facts.genesis, facts.end.size):
         return f"{text}. {FORK_WARNING}"
     return "" if old.stage in {Stage.NO_PLAN, Stage.CREATED} else text
 

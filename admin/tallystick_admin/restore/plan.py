@@ -185,6 +185,17 @@ def without_abandoned(
     return notes[:-1] if restore.check_signatures(notes[-1], genesis).missing else notes
 
 
+def is_history(decision: Note, size: int, end_ns: int, *, was_used: bool) -> bool:
+    """Returns whether a log with this size and last time has records from after a decision."""
+    decided = Restoration.parse(decision.text)
+    return decided.size < size and (decided.time_ns < end_ns or was_used)
+
+
+def may_have_forked(decision: Note, genesis: Genesis, size: int) -> bool:
+    """Returns whether a plan for a shorter log was approved, even if it has since expired."""
+    return End.of(decision).size < size and not restore.check_signatures(decision, genesis).missing
+
+
 def furthest_end(decision: Note) -> LaterEnd:
     """Returns how far the log had reached according to a decision's signers."""
     end = End.of(decision)
@@ -261,8 +272,7 @@ def _was_used(facts: Facts) -> bool:
 
 def _has_gone_on(facts: Facts) -> bool:
     """Returns whether the backup has records from after the last decision."""
-    decided = Restoration.parse(facts.decisions[-1].text)
-    return decided.size < facts.end.size and (decided.time_ns < facts.end_ns or _was_used(facts))
+    return is_history(facts.decisions[-1], facts.end.size, facts.end_ns, was_used=_was_used(facts))
 
 
 def _has_other_end(facts: Facts) -> bool:

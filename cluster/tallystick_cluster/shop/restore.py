@@ -36,7 +36,7 @@ from tallystick_admin.commands.recover import recover_node
 from tallystick_admin.restore.advice import alternatives, next_step
 from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
 from tallystick_admin.restore.outlook import FORK_WARNING, describe_replacement
-from tallystick_admin.restore.plan import End, Stage, furthest_end
+from tallystick_admin.restore.plan import End, Stage, furthest_end, is_history, may_have_forked
 from tallystick_cluster import manage
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.port_reassignment import reassign_taken_ports
@@ -55,6 +55,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restore_missing_files
 from tallystick_node.backups.files import BackupError, LaterFormatError, Manifest
 from tallystick_node.config import NodeConfig
@@ -259,24 +260,34 @@ class _Restore:
             lines.append(f"These files are moved aside for the backup's: {', '.join(differing)}.")
         return "\n".join(lines)
 
+    def _earlier_plan(self) -> Note | None:
+        """Returns the last restore decision, unless the backup's log has gone on since."""
+        if not self._decisions:
+            return None
+        manifest, last = self._manifest, self._decisions[-1]
+        end = manifest.tree.size, manifest.next_timestamp_ns
+        was_used = (manifest.restore_count or 0) >= len(self._decisions)
+        return None if is_history(last, *end, was_used=was_used) else last
+
     def _describe_ledger(self) -> str:
         if self._has_majority_elsewhere:
             return f"Nodes {sorted(self._running)} still run the ledger, so no call is lost."
         if self._fatal_damage:
             return "The backup's log is unusable, so the calls come only from the shop's own nodes."
         last = self._manifest.next_sequence - 1
-        reported = self._manifest.restore_count
-        open_plans = () if reported is None else self._decisions[reported:]
-        signed = (furthest_end(each).last_sequence for each in open_plans)
-        missing = max([self._reached.last_sequence, *signed]) - last
+        plan = self._earlier_plan()
+        signed = furthest_end(plan).last_sequence if plan else 0
+        missing = max(self._reached.last_sequence, signed) - last
         text = f"The backup has the calls up to {moment(self._calls_until_ns)} (record {last:,})."
         text += " Later calls are lost."
         for loss in self._losses:
             text += f" Damage to the backup has lost {loss}."
         if missing > 0:
             text += f" It once had {missing:,} more records: look for a newer copy of the backup."
-        if open_plans and (other := End.of(open_plans[-1]).last_sequence) < last:
-            text += f" A restore plan for record {other:,} was signed before. {FORK_WARNING}."
+        with suppress(LedgerError):  # a plan with an invalid signature has not run
+            if plan and may_have_forked(plan, self._genesis, self._manifest.tree.size):
+                other = End.of(plan).last_sequence
+                text += f" A restore plan for record {other:,} was signed before. {FORK_WARNING}."
         if others := sorted(self._membership.members.keys() - self._local):
             restore = f"tallystick restore {shlex.quote(self._location)}"
             key = shlex.quote(str(self._shop.operator_key_file))

@@ -6,6 +6,7 @@ import socket
 import sqlite3
 import time
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 from tests.cluster.saved_shop import contents_of, copy
@@ -21,6 +22,7 @@ from tallystick_cluster.shop.rollback import ShopOutdatedError
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -112,6 +114,12 @@ def test_a_restore_names_a_plan_that_was_signed_for_another_end(world):
     assert f"once had {long - short} more records" in world.start("shop --restore stale", None)[1]
     said = world.start("shop --restore backup", None)[1]
     assert f"plan for record {short} was signed before. {FORK_WARNING}" in said
+    for location, text in ((stale, "more records"), (world.location, FORK_WARNING)):
+        job = restore._Restore(world.shop, str(location))
+        job._manifest = replace(job._manifest, restore_count=None)  # as up to release 0.5.0
+        assert text in job.describe()
+    job._decisions = [Note(job._decisions[-1].text, ())]
+    assert FORK_WARNING not in job.describe()
     code, said = world.start("shop --restore backup --yes", lambda _: None)
     assert (code, "this restore replaces the earlier plan" in said) == (0, True), said
     (decision,) = run.nodes.restore_decisions(world.host.shop / "node-1")
