@@ -20,7 +20,6 @@ import os
 import re
 import ssl
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -87,7 +86,7 @@ class _CredentialFiles:
         # After an OSError, such as too many open files, the next call tries again.
         with self._lock, suppress(OSError):
             found = [_read_file(path) for path in self._paths]
-            if found != self._seen or time.time() >= self._retry_at_s:
+            if found != self._seen or _now_s() >= self._retry_at_s:
                 self._reload_authorities(found[1])
                 self._reload_certificate(found[0])
                 self._seen = found
@@ -115,7 +114,7 @@ class _CredentialFiles:
 
     def _check_replacement(self, pem: bytes) -> None:
         """Raises ValueError if clients and peers accept the loaded certificate, but not this."""
-        now_s, loaded = time.time(), self._loaded.certificate_pem
+        now_s, loaded = _now_s(), self._loaded.certificate_pem
         if _expiry_s(loaded) <= now_s:
             return
         if _expiry_s(pem) <= now_s:

@@ -4,7 +4,6 @@ import asyncio
 import socket
 import ssl
 import time
-from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -69,7 +68,7 @@ async def test_only_a_certificate_that_works_now_replaces_a_working_one(tmp_path
             pem = pki._sign_again(ca, old, names, (now_s + days * day_s) * 10**9)
             path.write_bytes(pem)
             assert await served(port) == {first}
-        monkeypatch.setattr(certificates, "time", Mock(time=lambda: now_s))
+        monkeypatch.setattr(certificates, "_now_s", lambda: now_s)
         now_s += 30 * day_s
         assert await served(port) == {pem}
         now_s += 900 * day_s
