@@ -252,6 +252,8 @@ MAX_PAYOUT_HISTORY_S: Final = 60.0
 
 # The most captures and releases in a shared envelope. Priced captures then take about 48 KiB.
 MAX_CAPTURES_PER_ENVELOPE: Final = 128
+# Smaller halves would not repay the fixed cost of a second block.
+MIN_CAPTURES_PER_HALF: Final = 24
 # The least time between a key's shared envelopes while one is in flight. A client then sends about
 # 200 a second, an eighth of what a principal sustains, however its calls are spread in time.
 CAPTURE_INTERVAL_S: Final = 0.005

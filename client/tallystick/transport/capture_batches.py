@@ -88,27 +88,46 @@ class CaptureBatcher:
             queue = self._queues[signer.public_key] = _KeyQueue(signer)
         batched = BatchedRecord(record, deadline_s, loop.create_future())
         queue.waiting.append(batched)
-        if len(queue.waiting) >= limits.MAX_CAPTURES_PER_ENVELOPE:
-            self._flush(queue)
-        elif queue.timer is None and queue.in_flight_count:
+        if queue.timer is None and queue.in_flight_count:
             queue.timer = loop.call_at(queue.sent_s + limits.CAPTURE_INTERVAL_S, self._flush, queue)
         elif queue.timer is None:
-            queue.timer = loop.call_soon(self._flush, queue)
+            queue.timer = loop.call_soon(self._flush_first, queue)
         return batched
+
+    def _flush_first(self, queue: _KeyQueue) -> None:
+        """Sends the records of a key that has nothing in flight.
+
+        Callers that share an envelope return together, so the client and the nodes would take turns
+        working. An idle client therefore sends half of them first, and then works for one half
+        while the nodes work for the other.
+        """
+        half = len(queue.waiting) // 2
+        if half >= limits.MIN_CAPTURES_PER_HALF and self._submitter().is_idle:
+            self._send_waiting(queue, half)
+        if queue.in_flight_count:
+            loop = asyncio.get_running_loop()
+            queue.timer = loop.call_later(limits.CAPTURE_INTERVAL_S, self._flush, queue)
+        else:
+            self._flush(queue)
 
     def _flush(self, queue: _KeyQueue) -> None:
         """Sends the waiting records, and forgets a key that has nothing in flight."""
         if queue.timer is not None:
             queue.timer.cancel()
-        batch, queue.waiting, queue.timer = queue.waiting, [], None
-        try:
-            if batch:
-                self._send(queue, batch)
-        except Exception as error:  # noqa: BLE001 - a subclass's `draft` can raise anything
-            for each in batch:
-                each.fail(error)
+            queue.timer = None
+        self._send_waiting(queue, len(queue.waiting))
         if not queue.in_flight_count:
             del self._queues[queue.signer.public_key]
+
+    def _send_waiting(self, queue: _KeyQueue, count: int) -> None:
+        records, queue.waiting = queue.waiting[:count], queue.waiting[count:]
+        for start in range(0, count, limits.MAX_CAPTURES_PER_ENVELOPE):
+            batch = records[start : start + limits.MAX_CAPTURES_PER_ENVELOPE]
+            try:
+                self._send(queue, batch)
+            except Exception as error:  # noqa: BLE001 - a subclass's `draft` can raise anything
+                for each in batch:
+                    each.fail(error)
 
     def _send(self, queue: _KeyQueue, batch: list[BatchedRecord]) -> None:
         draft = self._new_draft(queue.signer)

@@ -73,6 +73,11 @@ class Submitter(Delivery[Receipt]):
         return self._closed
 
     @property
+    def is_idle(self) -> bool:
+        """Whether no message is in flight."""
+        return not self._deliveries
+
+    @property
     def window(self) -> SendWindow:
         return self._window
 

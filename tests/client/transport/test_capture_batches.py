@@ -1,6 +1,7 @@
 """With `batch_captures`, captures and releases share envelopes, and each keeps its own result."""
 
 import asyncio
+from collections import Counter
 from copy import deepcopy
 
 import pytest
@@ -99,6 +100,12 @@ async def test_a_full_envelope_starts_another(provider, holds, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CAPTURES_PER_ENVELOPE", 2)
     first, second, third = await outcomes(*(provider.holds.capture(each, 1) for each in holds))
     assert first.envelope_id == second.envelope_id != third.envelope_id
+
+
+async def test_an_idle_client_sends_many_captures_in_two_halves(market, provider, holds):
+    receipts = await asyncio.gather(*(provider.holds.capture(holds[0], 5) for _ in range(64)))
+    assert [*Counter(each.envelope_id for each in receipts).values()] == [32, 32]
+    assert earned(market) == 5
 
 
 async def test_a_cancelled_capture_completes_before_the_client_closes(market, provider, holds):
