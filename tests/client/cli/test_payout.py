@@ -211,6 +211,8 @@ REFUSED = {
     with_columns("hours,note", "8,", "50,"): "could be '3' or '3,50'",
     with_columns("PIN", "", "50"): "could be '3' or '3,50'",
     with_columns("shipping", "", "0420"): "could be '3' or '3,0420'",
+    with_columns("cost code", "ABC", "0375"): "could be '3' or '3,0375'",
+    "key,payee,scale,amount\nk,shop,1 cent,1250\n": "The amount is in '1 cent'",
     with_columns("Amount in", "USD cents"): "The amount is in 'USD cents'",
     with_columns("Amount in", "pennies"): "The amount is in 'pennies'",
     with_columns("Amount type", "in thousands"): "The amount is in 'in thousands'",

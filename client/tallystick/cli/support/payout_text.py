@@ -25,7 +25,9 @@ _PLAIN_NUMBER: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 # Too long for cents or for a group of thousands.
 _LONG_INTEGER: Final = re.compile(r"[0-9]{4,}")
 # The numbers under such a heading can start with a zero.
-_CODE_HEADING: Final = re.compile("^(pin|otp|zip|plz)|(pin|code)$|verification|phone|邮编|验证码")
+_CODE_HEADING: Final = re.compile(
+    "^(pin|otp|zip|plz)|(pin|post(al)?code)$|verification|phone|邮编|验证码"
+)
 _TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
 
 

@@ -148,8 +148,8 @@ class UnitCheck:
         if not _SCALE_HEADING.search(column.word):
             return False
         # Plain currencies are left to `_holds_currencies`, and `500 credits` is a quantity.
-        names = [x for x in cells if not self._payer.units_in(x) and not re.match("[1-9]", x)]
-        return any(map(self._is_denomination, names))
+        names = [x for x in cells if SCALE.search(x) or not re.match("[1-9]", x)]
+        return any(self._is_denomination(x) for x in names if not self._payer.units_in(x))
 
     def _is_about_money(self, unit: Column, others: Sequence[Column]) -> bool:
         cells = _common_cells(unit)
