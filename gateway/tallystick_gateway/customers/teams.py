@@ -38,7 +38,7 @@ from tallystick_gateway.customers.lease import lease
 from tallystick_gateway.customers.plan import Request
 from tallystick_gateway.customers.reconcile import Outcome, Reconciler, open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import NotFound, Rejected
+from tallystick_gateway.errors import NameTaken, NotFound, Rejected
 from tallystick_gateway.hub.providers import scope_of
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import (
@@ -341,7 +341,9 @@ class Teams:
 
         def store() -> str:
             with self.database.change():
-                keys = [each.key for each in self._keys_of(team, member, by)]
+                found = self._keys_of(team, member, by)
+                self._check_unambiguous(team, member, found[0])
+                keys = [each.key for each in found]
                 removal.end(self.keys, keys, by)
             return keys[0].member_id
 
@@ -527,6 +529,17 @@ class Teams:
         if not (found and rules.may_manage(by, found[0].member)):
             raise NotFound(f"{team.name} has no member {member}.")
         return found
+
+    def _check_unambiguous(self, team: Customer, name: str, found: LoadedKey) -> None:
+        """Raises `NameTaken` if a numbered member's key has the name of its active original."""
+        if not found.member.identity.startswith(f"{name} ("):
+            return
+        for each in self._active_keys(team):
+            if each.member.identity == name:
+                raise NameTaken(
+                    f"{name} is a member, and also a key of the member {found.member.identity}. "
+                    f"Name the first by its ID, {each.member.id}, or the second by its full name."
+                )
 
     def _issue(
         self,

@@ -7,7 +7,7 @@ from tests.gateway.customers.members import ANN
 from tallystick_gateway import Restrictions
 from tallystick_gateway.customers import key_warnings
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import AlreadyTaken
+from tallystick_gateway.errors import AlreadyTaken, NameTaken
 from tallystick_gateway.store.members import MAIN
 
 pytestmark = pytest.mark.asyncio
@@ -87,6 +87,12 @@ async def test_a_copy_named_after_its_member_makes_a_new_member(seller, team, is
 
     assert (await create_again(seller, team, "own")).models == ()
     assert await budget_of(seller, team, "alice") == {"daily": 9, "monthly": 500}
+
+    original = await service.member(team, "own")
+    with pytest.raises(NameTaken, match=original.id):
+        await service.remove(team, "alice")
+    await service.remove(team, original.id)
+    await service.remove(team, "alice (2)")
 
 
 async def test_an_expired_copy_stays_expired_with_a_warning(seller, team):
