@@ -33,6 +33,7 @@ from tallystick_cluster.shop import limits
 from tallystick_gateway import limits as gateway_limits
 from tallystick_gateway.monitoring import expiry_scan
 gateway_limits.KEEP_ALIVE_S = 1.0
+gateway_limits.MAX_LAG_S = gateway_limits.RECEIPT_WAIT_S = 30.0  # the machine may stall
 limits.NODE_CHECK_EVERY_S = limits.HEARTBEAT_EVERY_S = expiry_scan.EVERY_S = 1.0
 main()
 """

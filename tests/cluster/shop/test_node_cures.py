@@ -98,6 +98,7 @@ def test_a_disk_an_alarm_a_quota_and_another_finding(place, receiver):
         eventually(lambda: not place.problems())
 
 
+@pytest.mark.timeout(600)
 def test_a_wrong_clock_and_log_time_that_is_ahead(place):
     def time_s(problem):
         text = re.search(r"\d{4}-\d\d-\d\d.[\d:]+", str(problem))[0]

@@ -50,7 +50,7 @@ def check_that_a_lasting_step_leaves_no_call_unpaid(place, model):
         patch.setattr(model, "stops_at", 2)
         with place.call(stream=True) as running:
             lines = running.iter_lines()
-            assert any('"content"' in each for each in lines)
+            assert any("w0" in each for each in lines)
             place.pass_days((510 - (time.monotonic() - seen_s)) / DAY_S)
             ending = "".join(islice(lines, 100))
     assert "hold_expired" in ending
