@@ -81,12 +81,11 @@ class GuardedClock:
 
     def accepts_jump_within(self, span_s: float) -> bool:
         """Returns whether a jump that an earlier reading has found will be accepted so soon."""
-        if self._jump is None:
+        if self._jump is not None:
+            self.now_ns()  # the jump may have ended
+        if (jump := self._jump) is None:
             return False
-        with self._lock:
-            self.now_ns()
-            jump, then_ns = self._jump, self._elapsed_ns() + int(span_s * 10**9)
-        return jump is not None and then_ns - jump.noted_ns > JUMP_WAIT_NS
+        return self._elapsed_ns() + span_s * 10**9 - jump.noted_ns > JUMP_WAIT_NS
 
     def confirm(self, time_ns: int) -> None:
         """Accepts a jump at once if it leads to about `time_ns`, which has another source."""
