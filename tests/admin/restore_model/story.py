@@ -130,7 +130,9 @@ class Story:
             if signer != self.signers[0] and self.ends.get(signer, self.end) != self.end:
                 self.send_plan(holder, signer)
                 is_ok, said = self.decide(signer, command)
-                assert not is_ok, "a plan for another end was replaced without being asked"
+                # A longer backup can show that the plan's only signer has left office.
+                is_void = self.ends[signer] > self.end and self.world.public_key(holder) not in said
+                assert is_void or not is_ok, "a plan for another end was replaced unasked"
                 self.seen["other end"] += 1
             self._share(holder, signer)
             is_ok, said = self.decide(signer, command)

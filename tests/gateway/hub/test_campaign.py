@@ -217,6 +217,8 @@ class Hub:
                     if line.startswith(b"data: {"):
                         event = json.loads(line[6:])
                         request.error = event.get("error", {}).get("code", request.error)
+                        if not request.provider:  # a keep-alive came before the last fallback
+                            request.provider = event.get("tallystick", {}).get("provider", "")
                         deltas = (each["delta"] for each in event.get("choices", ()))
                         request.read += any(each.get("content") for each in deltas)
                     request.is_complete |= line.startswith(b"data: [DONE]") and not request.error
