@@ -72,6 +72,9 @@ class Archive:
     def repeat_through(self, step: str, *words: object) -> None:
         """Runs a `cluster` command, whose new node is killed at `step`, and then repeats it."""
         with self._following([step]):
+            # A new node raises an alarm if the archive lacks the recent changes of membership.
+            log = self.directory.with_suffix(".log")
+            clock.wait_for(lambda: "Epochs:" in log.read_text(), "the writer's first report")
             with suppress(CommandError):
                 run("cluster", *words, "--dir", self.home)
             self._count_restart("the new node")
