@@ -13,6 +13,7 @@ SITUATIONS |= {"replaced", "late signer", "loss"}
 
 
 @pytest.mark.thorough
+@pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("seed_count", [40, 600])
 def test_the_promised_parties_restore_twice(seed_count):
     seen = Counter()
