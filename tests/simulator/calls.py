@@ -3,7 +3,8 @@
 `Server` is a node's real `ClientServer` on a simulated transport.
 `Channel` replaces the SDK's channel. They exchange serialised messages, so both ends encode and
 decode as usual. A call fails when the node's process exits. A call whose messages are lost gets no
-response and ends at its deadline.
+response and ends at its deadline. Only a download also has gRPC's keepalive, because the SDK cannot
+tell by itself whether a response that has begun is slow or lost.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ import grpc.aio
 from tests.simulator.network import CLIENT, Network
 from tests.simulator.virtual_loop import Process
 
+from tallystick import limits
 from tallystick_node.clients.grpc_server import (
     CLOSED,
     END_OF_INPUT,
@@ -31,6 +33,7 @@ from tallystick_node.clients.grpc_server import (
 EOF: Final = grpc.aio.EOF
 Status = tuple[grpc.StatusCode, str, Any]
 _OK: Final[Status] = (grpc.StatusCode.OK, "", ())
+_KEEPALIVE_S: Final = (limits.KEEPALIVE_MS + limits.KEEPALIVE_TIMEOUT_MS) / 1_000
 
 
 def rpc_error(code: grpc.StatusCode, details: str, trailing: Any = ()) -> grpc.aio.AioRpcError:
@@ -115,6 +118,14 @@ class Call:
         self._there = served = _Served(server, path, metadata, self._inbox, self._context)
         self._way.carry(served.begin, served.context)
 
+    def enable_keepalive(self) -> None:
+        """Fails the call some time after a part of its response is lost."""
+        loop, status = asyncio.get_running_loop(), (grpc.StatusCode.UNAVAILABLE, "ping timeout", ())
+        if (served := self._there) is not None:
+            served.way.on_loss = lambda: loop.call_later(
+                _KEEPALIVE_S, self._inbox.end, status, context=self._context.copy()
+            )
+
     def send(self, request: Any) -> None:
         if (served := self._there) is not None:
             message = self._encode(request)
@@ -197,7 +208,7 @@ class _Served:
         self._headers = [(name, b64encode(value)) for name, value in metadata or ()]
         self._answers = answers
         self._client = client
-        self._way = server.network.way(server.place, CLIENT)
+        self.way = server.network.way(server.place, CLIENT)
         self.context = server.process.context
         self.number = next(server.numbers)
         server.calls[self.number] = self  # it may fail before it reaches the node
@@ -216,15 +227,15 @@ class _Served:
         self.receive(CLOSED, 0)
 
     def send_headers(self, metadata: Any) -> None:
-        self._way.carry(lambda: setattr(self._answers, "metadata", metadata), self._client)
+        self.way.carry(lambda: setattr(self._answers, "metadata", metadata), self._client)
 
     def send(self, message: bytes) -> None:
-        self._way.carry(lambda: self._answers.put(message), self._client, len(message))
+        self.way.carry(lambda: self._answers.put(message), self._client, len(message))
 
     def end(self, status: Status) -> None:
         """Sends the call's final status to the client."""
         self._server.calls.pop(self.number, None)
-        self._way.carry(lambda: self._answers.end(status), self._client)
+        self.way.carry(lambda: self._answers.end(status), self._client)
 
 
 class _Transport:
@@ -334,8 +345,9 @@ class Channel:
 
     def unary_stream(self, path: str, response_deserializer: Any = None) -> Callable[..., Call]:
         def call(request: Any, *, timeout: float | None = None, metadata: Any = ()) -> Call:
-            del timeout  # the SDK has a timer of its own for such a call
             made = Call(self, path, None, response_deserializer, metadata)
+            if timeout is not None:  # a download, for whose timeout the SDK has its own timer
+                made.enable_keepalive()
             made.send(request)
             return made
 

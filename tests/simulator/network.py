@@ -145,7 +145,11 @@ class Network:
 
 
 class Way:
-    """One direction of a connection, which delivers messages in order."""
+    """One direction of a connection, which delivers messages in order.
+
+    Attributes:
+        on_loss: Called for each message that will not arrive.
+    """
 
     def __init__(self, network: Network, loop: VirtualLoop, sender: int, to: int) -> None:
         self._network = network
@@ -153,11 +157,14 @@ class Way:
         self._places = sender, to
         self._free_s = 0.0
         self._is_lost = False
+        self.on_loss: Callable[[], object] = lambda: None
 
     def carry(self, arrive: Callable[[], None], context: Context, size_bytes: int = 0) -> None:
         """Sends the next message. A single packet does not wait for other connections."""
         self._is_lost = self._is_lost or not self._network.passes(*self._places)
-        if not self._is_lost:
+        if self._is_lost:
+            self.on_loss()
+        else:
             delay_s = self._network.delay_s(*self._places)
             if size_bytes > _PACKET_BYTES:
                 delay_s += self._network.transmit(*self._places, size_bytes)

@@ -25,10 +25,10 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CROSSINGS_PER_COMMIT", FOREVER_S)
 
 
-async def pay(market: Market, client: AsyncClient) -> None:
+async def pay(market: Market, client: AsyncClient, deadline_s: float = 12) -> None:
+    """The default deadline is less than gRPC's keepalive takes to notice a dead connection."""
     columns = market.payer_account * ROWS, market.payee_account * ROWS, [1] * ROWS
-    # Less than gRPC's keepalive takes to notice a dead connection.
-    (receipt,) = await client.payments.transfer_many(*columns, deadline_s=12)
+    (receipt,) = await client.payments.transfer_many(*columns, deadline_s=deadline_s)
     assert receipt.ok
 
 
@@ -51,6 +51,27 @@ async def test_a_dropped_connection_is_noticed(market: Market, is_in_transit: bo
             assert len(leader.messages) == 1, "the message may still be on its way"
             relay.forget()
         await paying
+
+
+@pytest.mark.thorough
+async def test_keepalive_ends_a_dead_transfer_while_probes_succeed(market, monkeypatch) -> None:
+    """The simulator's downloads assume this of gRPC."""
+
+    async def probe(watch):
+        watch.alive_s = math.inf
+
+    monkeypatch.setattr(TransferWatch, "_probe", probe)
+    leader = market.cluster.leader
+    async with (
+        Relay(leader.address) as relay,
+        market.new_client(endpoints=[relay.address]) as client,
+    ):
+        leader.manners.append(Manner.HANG)
+        paying = asyncio.create_task(pay(market, client, deadline_s=50))
+        await leader.received(1)
+        relay.forget()
+        await paying
+    assert len(leader.messages) > 1
 
 
 async def test_a_node_that_responds_only_to_probes_is_left(market: Market, monkeypatch) -> None:
