@@ -131,22 +131,26 @@ class Debit(Reply):
     shortfall: str
 
 
-class KeySecret(Reply):
+class NamedSecret(Reply):
     name: str
     api_key: str
 
 
-class AddedKey(KeySecret):
+class KeySecret(NamedSecret):
     warning: str | None
 
 
-class AddedCustomer(KeySecret):
+class AddedKey(NamedSecret):
+    warning: str | None
+
+
+class AddedCustomer(NamedSecret):
     principal: str
     account: str
     owner_key_file: str | None
 
 
-class MemberSecret(KeySecret):
+class MemberSecret(NamedSecret):
     member: str
 
 
@@ -277,7 +281,7 @@ async def approve_takeover(call: AdminCall, name: str, given: Takeover) -> Json:
     return await service.describe(await service.approve_takeover(customer, given.code))
 
 
-@ROUTES.add("POST /customers/{name}/replace-key", _WRITE, AddedKey)
+@ROUTES.add("POST /customers/{name}/replace-key", _WRITE, KeySecret)
 async def replace_customers_key(call: AdminCall, name: str) -> Json:
     """Gives a customer a new main API key, also after the old one was revoked."""
     service, customer = await _find(call, name)
@@ -352,7 +356,7 @@ async def revoke_key(call: AdminCall, name: str) -> Json:
     return describe_key(key) | {"warning": warning}
 
 
-@ROUTES.add("POST /keys/{name}/rotate", _WRITE, AddedKey)
+@ROUTES.add("POST /keys/{name}/rotate", _WRITE, KeySecret)
 async def rotate_key(call: AdminCall, name: str) -> Json:
     """Replaces an API key's secret."""
     return await _describe_secret(call, name, await asyncio.to_thread(call.keys.rotate, name))

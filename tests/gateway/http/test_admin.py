@@ -105,6 +105,13 @@ def test_the_documented_description_is_current(repository_root: Path):
     assert json.loads(documented) == openapi.describe(), "Run `python docs/generate.py`."
 
 
+def test_a_replaced_secret_keeps_its_released_schema_name():
+    """Generated clients name their classes after the schemas."""
+    paths = openapi.describe()["paths"]
+    for path in ("/keys/{name}/rotate", "/customers/{name}/replace-key"):
+        assert "#/components/schemas/KeySecret" in str(paths[PREFIX + path]["post"]["responses"])
+
+
 @pytest.mark.cluster
 @pytest.mark.thorough
 async def test_each_route_needs_its_scope_and_records_its_change(shop):
