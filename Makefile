@@ -185,12 +185,21 @@ test-ci:
 
 # What CI leaves out. cargo compiles while the tests wait, and `fuzz-again` reports its errors.
 .PHONY: test-extended
-test-extended: build
+test-extended: build test-programs $(VENV)/.stamp-browser
 	@nice -n 19 $(MAKE) compile-fuzzers >/dev/null 2>&1 & \
 		trap wait EXIT; \
-		$(MAKE) --keep-going SET=extended \
-			test-install test-operations test-faults test-browser test-thorough test-real \
-			test-last-release fuzz-again
+		$(MAKE) --keep-going SET=extended test-thorough test-last-release small-suites
+
+# These suites leave room for a second one. Those with several workers use the same ports, and so
+# take turns.
+.PHONY: small-suites
+small-suites:
+	@$(MAKE) --keep-going test-real test-operations >.build/small-suites.log 2>&1 & \
+		status=0; \
+		$(MAKE) --keep-going test-install test-faults test-browser fuzz-again || status=1; \
+		wait $$! || status=1; \
+		cat .build/small-suites.log; \
+		exit $$status
 
 # Downloads the programs and models of the suites below, each of which also downloads its own.
 .PHONY: test-programs

@@ -130,7 +130,8 @@ def test_each_extended_test_exists_in_a_suite_that_runs_it(repository_root, entr
     text = "".join(each.read_text() for each in (path.glob("*.py") if path.is_dir() else [path]))
     assert f"def {re.split(r'[*[]', test)[0]}" in text
     makefile = (repository_root / "Makefile").read_text()
-    suites = re.findall(r"test-(\w+)", re.search(r"SET=extended \\\n(.*)", makefile)[1])
+    recipes = re.findall(r"\n(?:test-extended|small-suites):.*\n((?:\t.*\n)+)", makefile)
+    suites = re.findall(r"test-(\w+)", "".join(recipes))
     assert any(f"mark.{suite}" in text for suite in suites)
 
 
