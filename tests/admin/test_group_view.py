@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.admin.founders import founded
 from tests.admin.restore_model.real_world import RealWorld
+from tests.cluster.nodes import until
 
 from tallystick import Client
 from tallystick.cli.support.cluster_health import probe_all
@@ -55,6 +56,9 @@ def test_a_join_that_ends_the_majority_is_pointed_out_with_its_cure(founders):
     def warns(line):
         return "not a majority" in str(founders.run("b", line)["warnings"])
 
+    def has_learner():
+        return any(x["role"] == "learner" for x in founders.run("b", "provider list")["nodes"])
+
     assert not warns("provider list")
     admit = "node admit {} {}".format(*founders.request("d", 2))
     for party in "ba":
@@ -67,6 +71,7 @@ def test_a_join_that_ends_the_majority_is_pointed_out_with_its_cure(founders):
     for party in "ab":
         founders.run(party, cure)
     assert not warns("provider list")
+    until(has_learner, "node 2 as a learner")
     renewed = founders.run("a", "authority renew")["nodes"]
     assert [each["error"] is None for each in renewed] == [True, False]
 

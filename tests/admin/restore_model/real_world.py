@@ -19,6 +19,7 @@ from tallystick.cli import app
 from tallystick.errors import TallystickError
 from tallystick.keys.keyfile import read_key_file
 from tallystick_node.backups.files import Backup
+from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import NodeIdentity
 
 
@@ -71,6 +72,8 @@ class RealWorld:
             fingerprint = re.search(rf"node-{party}\.zip.*?([0-9a-f]{{16,}})", said)[1]
             self._install(party, f"../1/ledger/node-{party}.zip", fingerprint)
         self.wait_until_up(1)
+        nodes = [self.home(each) / f"node-{each}" for each in (1, 2, 3)]
+        until(lambda: all(map(may_vote_again, nodes)), "all founders vote")
 
     def _request(self, party, options=""):
         self.must(party, "key new operator.key")
