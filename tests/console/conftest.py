@@ -22,6 +22,7 @@ from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, Settings, 
 from tallystick_gateway.customers.logins import staff_login
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.runtime import supervisor
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import URL_VARIABLE
@@ -161,6 +162,7 @@ def shop(tmp_path_factory):
     ):
         patch.setenv(URL_VARIABLE, server.create_database())  # the other console tests use SQLite
         patch.setenv(SECRET_VARIABLE, "s" * 32)
+        patch.setattr(supervisor, "_CONSOLE_NICENESS", 0)  # or the other workers starve it
         thread.start()
         try:
             yield asyncio.run_coroutine_threadsafe(open_shop(stack, home), loop).result()

@@ -15,6 +15,7 @@ from types import SimpleNamespace
 
 import pytest
 from starlette.responses import HTMLResponse
+from tests.cluster.nodes import until
 from tests.console.browsing import Visitor, rows_of, steps, table, text, tile
 from tests.console.conftest import eventually
 
@@ -277,7 +278,14 @@ def test_failed_logins_are_limited_by_address_but_valid_ones_succeed(shop, peopl
 def test_a_child_key_cannot_use_up_its_parents_requests(shop):
     parent = shop.visit(shop.customer("parent"))
     child = shop.visit(shop.keys.make_child(shop.keys.get("parent"), "leaked"))
-    statuses = {child.get("/").status_code for _ in range(limits.MAX_REQUESTS_PER_MINUTE + 1)}
+    statuses = set()
+
+    def is_limited():
+        with ThreadPoolExecutor(8) as threads:  # one at a time can be slower than the limit
+            statuses.update(threads.map(lambda _: child.get("/").status_code, range(200)))
+        return 429 in statuses
+
+    until(is_limited, "the rate limit", timeout_s=250)
     assert statuses == {303, 429}
     assert parent.get("/keys").is_success
 
