@@ -141,7 +141,8 @@ def test_a_routers_real_costs_are_listed_and_ordinary_calls_hold_little(seller, 
         ):
             check_in_both_languages(seller, origin, "overview", ROUTED, SEARCHING)
             assert f"{LONG_OUTPUT} is sold" not in seller.locator("main").inner_text()
-            seller.locator("li", has_text=ROUTED).get_by_text("Mark as done").click()
+            with seller.expect_navigation():
+                seller.locator("li", has_text=ROUTED).get_by_text("Mark as done").click()
             seller.goto(f"{origin}/console/own-prices")
             card(SEARCHING).get_by_text("More prices").click()
             submit(seller, "Save", card(SEARCHING), request="5500")

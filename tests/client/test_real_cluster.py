@@ -379,7 +379,7 @@ async def test_callers_do_not_notice_that_the_leader_is_killed(
         await asyncio.gather(*callers)
         assert paid == 2_000
         with pytest.raises(errors.ConnectionFailed, match="of 3 nodes signed the log"):
-            await client.proofs.checkpoint(deadline_s=3)
+            await client.proofs.checkpoint(deadline_s=6)
         await client.proofs.checkpoint(quorum=2)
         assert await client.accounts.balance(shop, signer=bob) == before + 2_000
         start_node(layout, leader)

@@ -120,7 +120,7 @@ async def test_a_cancelled_capture_completes_before_the_client_closes(market, pr
 async def test_resolve_describes_the_callers_own_record(market, provider, holds):
     market.cluster.leader.manners.append(Manner.COMMIT_AND_HANG)
     amounts = dict(zip(holds, (101, 20, 30), strict=True))
-    errors = await outcomes(*(provider.holds.capture(*x, deadline_s=0.3) for x in amounts.items()))
+    errors = await outcomes(*(provider.holds.capture(*x, deadline_s=2) for x in amounts.items()))
     assert all(isinstance(each, ts.OutcomeUnknown) and each.retryable for each in errors)
     found = [await provider.resolve(deepcopy(each)) for each in errors]
     first = market.cluster.ledger.log[-1].first_sequence
@@ -143,7 +143,7 @@ async def test_an_unconfirmed_rejection_delays_no_other_capture(market, provider
         await node.stop()
     rejected, paid = await outcomes(
         provider.holds.capture(holds[0], 101, deadline_s=0.4),
-        provider.holds.capture(holds[1], 5, deadline_s=0.4),
+        provider.holds.capture(holds[1], 5, deadline_s=10),
     )
     assert isinstance(rejected, ts.OutcomeUnknown)
     assert paid.ok

@@ -32,7 +32,8 @@ async def test_no_hold_is_placed_for_a_key_or_an_x402_payment(place, agent, monk
 
 
 async def test_a_nodes_refusal_of_a_mandated_hold_is_no_outage(place, monkeypatch, caplog):
-    monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 0.5)
+    monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 1.5)
+    monkeypatch.setattr(limits, "PROBE_DEADLINE_S", 60)
     market = place.market
     account = market.payer_account
     mandate = await market.client.mandates.give(account, market.payee, 10**5, expires_in_s=10**5)

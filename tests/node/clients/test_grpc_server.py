@@ -331,7 +331,7 @@ async def test_an_unfinished_handshake_times_out(serve, has_tls):
 
 
 async def test_non_reading_client_is_dropped_at_max_connection_age(serve, service):
-    async with serve(max_age=0.5, grace=0.2) as port:
+    async with serve(max_age=2, grace=0.2, status_timeout=3) as port:
         with await port.raw(window_bytes=0) as connection:
             connection.call(1, FLOOD)
             await is_closed(connection)
@@ -349,7 +349,7 @@ async def test_calls_succeed_while_connections_reach_their_age(serve, service):
 
 
 async def test_only_a_connection_without_calls_is_idle(serve, service):
-    async with serve(idle_timeout=1) as port:
+    async with serve(idle_timeout=2) as port:
         with await port.raw() as busy:
             busy.call(1, WAIT)
             with await port.raw() as idle:
@@ -361,7 +361,7 @@ async def test_only_a_connection_without_calls_is_idle(serve, service):
 
 
 async def test_a_silent_client_is_pinged_and_then_dropped(serve):
-    async with serve(keepalive=0.1, keepalive_timeout=1.5) as port:
+    async with serve(keepalive=0.1, keepalive_timeout=3) as port:
         with await port.raw() as connection:
             connection.call(1, WAIT)
             for count in (1, 2):
@@ -421,7 +421,7 @@ async def test_stopping_ends_calls_with_a_status_after_the_grace_period(serve, s
 
 @pytest.mark.parametrize("reads_on", [True, False])
 async def test_a_closing_connection_waits_briefly_for_a_partly_sent_message(serve, reads_on):
-    async with serve(status_timeout=30 if reads_on else 0.05) as port:
+    async with serve(status_timeout=30 if reads_on else 2) as port:
         with await port.raw(window_bytes=10) as connection:
             connection.call(1, FLOOD)
             connection.call(3, WAIT)

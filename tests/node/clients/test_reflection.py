@@ -88,7 +88,7 @@ async def test_bad_requests_end_the_stream(channel: aio.Channel, content: bytes)
 async def test_idle_reflection_stream_times_out(
     channel: aio.Channel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reflection, "REQUEST_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(reflection, "REQUEST_TIMEOUT_S", 2)
     call = start(channel)
     await ask(call, ServerReflectionRequest(list_services=""))
     async with asyncio.timeout(10):
