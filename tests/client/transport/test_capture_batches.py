@@ -117,6 +117,7 @@ async def test_a_cancelled_capture_completes_before_the_client_closes(market, pr
     assert all(each.ok for each in await asyncio.gather(*calls[1:]))
 
 
+@pytest.mark.thorough
 async def test_resolve_describes_the_callers_own_record(market, provider, holds):
     market.cluster.leader.manners.append(Manner.COMMIT_AND_HANG)
     amounts = dict(zip(holds, (101, 20, 30), strict=True))
@@ -141,12 +142,13 @@ async def test_a_short_deadline_ends_only_its_own_wait(market, provider, holds):
 async def test_an_unconfirmed_rejection_delays_no_other_capture(market, provider, holds):
     for node in market.cluster.nodes[1:]:
         await node.stop()
-    rejected, paid = await outcomes(
-        provider.holds.capture(holds[0], 101, deadline_s=0.4),
-        provider.holds.capture(holds[1], 5, deadline_s=10),
-    )
-    assert isinstance(rejected, ts.OutcomeUnknown)
+    rejected = asyncio.create_task(provider.holds.capture(holds[0], 101, deadline_s=2))
+    paid = await asyncio.create_task(provider.holds.capture(holds[1], 5, deadline_s=10))
     assert paid.ok
+    assert not rejected.done()
+    with pytest.raises(ts.OutcomeUnknown) as unconfirmed:
+        await rejected
+    assert unconfirmed.value.envelope_id == paid.envelope_id
 
 
 async def test_each_caller_gets_its_own_copy_of_a_refusal(market, provider, holds):

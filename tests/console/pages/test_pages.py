@@ -6,7 +6,9 @@ import re
 import sqlite3
 import subprocess
 import sys
+import time
 import tomllib
+from collections import Counter
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -277,8 +279,8 @@ def test_failed_logins_are_limited_by_address_but_valid_ones_succeed(shop, peopl
 
 def test_a_child_key_cannot_use_up_its_parents_requests(shop):
     parent = shop.visit(shop.customer("parent"))
+    started_s, statuses = time.monotonic(), Counter()
     child = shop.visit(shop.keys.make_child(shop.keys.get("parent"), "leaked"))
-    statuses = set()
 
     def is_limited():
         with ThreadPoolExecutor(8) as threads:  # one at a time can be slower than the limit
@@ -286,7 +288,10 @@ def test_a_child_key_cannot_use_up_its_parents_requests(shop):
         return 429 in statuses
 
     until(is_limited, "the rate limit", timeout_s=250)
-    assert statuses == {303, 429}
+    assert statuses.keys() == {303, 429}
+    minutes_begun = 1 + (time.monotonic() - started_s) // 60
+    limit = limits.MAX_REQUESTS_PER_MINUTE
+    assert limit <= statuses[303] <= limit * minutes_begun
     assert parent.get("/keys").is_success
 
 
