@@ -40,7 +40,15 @@ _QUICK: Final = " and ".join(f"not {each}" for each in _SLOW)  # as in pyproject
 _ALL_SLOW: Final = re.compile(rf"^pytestmark = .*mark\.({'|'.join(_SLOW)})\b", re.MULTILINE)
 _DAY_S: Final = 86_400
 _MIDNIGHT_MARGIN_S: Final = 120
-_USES_DAYS: Final = ("tests/gateway/", "tests/console/", "tests/browser/", "tests/real/")
+_USES_DAYS: Final = (
+    "tests/gateway/",
+    "tests/console/",
+    "tests/browser/",
+    "tests/real/",
+    "tests/client/statements/",
+    "tests/cluster/test_guides.py",
+    "tests/cluster/test_hub_guide.py",
+)
 _KILLS_NODES: Final = ("tests/admin/", "tests/cluster/", "tests/demo/", "tests/node/processes/")
 _LAST_MODULE: Final = pytest.StashKey[Path]()
 

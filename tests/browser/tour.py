@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tests.gateway.processes import TALLYSTICK
@@ -86,13 +87,15 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
     for path in ("prices", "login", "link#" + "0" * 64, "missing"):
         page.goto(dev.console_url + path)
         yield f"public-{path.partition('#')[0]}", page
+    month_ago = datetime.now(UTC).date() - timedelta(30)  # a new month may have no calls yet
     with auditors_link(dev) as audit:
         for role, link in (*dev.login_links.items(), ("auditor", audit)):
             page = log_in(browser, link)
             for url in (each for each in _menu(page) if not each.endswith("/prices")):
                 name = url.rpartition("/")[2]
+                period = f"&from={month_ago}" if name == "calls" else ""
                 for _ in range(100):
-                    page.goto(f"{url}?lang=en")
+                    page.goto(f"{url}?lang=en{period}")
                     if not page.get_by_text("Catching up").count():
                         break
                 yield f"{role}-{name}", page
