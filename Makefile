@@ -194,9 +194,10 @@ test-extended: build test-programs $(VENV)/.stamp-browser
 # take turns.
 .PHONY: small-suites
 small-suites:
-	@$(MAKE) --keep-going test-real test-operations >.build/small-suites.log 2>&1 & \
+	@$(MAKE) --keep-going test-real test-operations test-browser \
+		>.build/small-suites.log 2>&1 & \
 		status=0; \
-		$(MAKE) --keep-going test-install test-faults test-browser fuzz-again || status=1; \
+		$(MAKE) --keep-going test-install test-faults fuzz-again || status=1; \
 		wait $$! || status=1; \
 		cat .build/small-suites.log; \
 		exit $$status

@@ -95,6 +95,7 @@ async def test_random_mishaps(world):
     await play(world, 40)
 
 
+@pytest.mark.timeout(300)  # modules with their own limit start early, and this one takes longest
 @pytest.mark.parametrize("world", range(60), indirect=True)
 async def test_further_seeds(world):
     await play(world, 40)
