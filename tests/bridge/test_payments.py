@@ -238,6 +238,7 @@ async def test_problem_with_the_relayers_account_releases_no_holds(scene, troubl
     assert await scene.north.balance(scene.payee) == 700
 
 
+@pytest.mark.thorough
 async def test_payment_is_returned_after_waiting_too_long(scene):
     of = LimitOf.account(scene.pool.account)
     await scene.north.client.limits.set(of, scene.north.unit, 699, signer=scene.pool.signer)
@@ -299,6 +300,7 @@ async def test_stalled_relayers_late_transfer_is_rejected(scene):
     assert await scene.north.balance(scene.payee) == 0
 
 
+@pytest.mark.thorough
 async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     lost, _ = [await with_short_life(lambda x: scene.send(life_s=x)) for _ in range(2)]
     await scene.pay_by_hand(lost)
@@ -316,6 +318,7 @@ async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     assert await until(items) == [(lost.hex(), "7.00 CNY")]
 
 
+@pytest.mark.thorough
 async def test_refunds_reach_the_payer_once_and_proportionally(scene):
     north = scene.north.client
 

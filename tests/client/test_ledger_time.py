@@ -28,6 +28,7 @@ def run_ahead(market: Market) -> None:
     state.min_timestamp_ns = type(state.min_timestamp_ns)(market.cluster.clock() + HOUR_NS)
 
 
+@pytest.mark.thorough
 async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> None:
     """The SDK rebuilds the envelope, whichever call comes first."""
     run_ahead(market)

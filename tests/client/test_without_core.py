@@ -57,6 +57,7 @@ REST = (
 )
 
 
+@pytest.mark.thorough
 def test_a_server_without_the_core_signs_customers_up_and_charges_them(tmp_path: Path) -> None:
     with cluster_in(tmp_path):
         command = [sys.executable, "-c", PROGRAM, str(tmp_path)]

@@ -311,6 +311,7 @@ def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
         stop_nodes(three)
 
 
+@pytest.mark.thorough
 def test_a_killed_process_counts_until_its_last_thread_is_gone(tmp_path: Path) -> None:
     """The main thread exits first, while the other threads still hold the store's lock."""
     lock = tmp_path / "lock"

@@ -37,6 +37,7 @@ def run(level: str, form: str) -> list[str]:
     return done.stderr.splitlines()
 
 
+@pytest.mark.thorough
 def test_json_log_has_one_object_per_line_with_node_id() -> None:
     first, second = (json.loads(line) for line in run("info", "json"))
     assert (first["event"], first["port"], first["node"]) == ("peer port open", 7, 3)
@@ -44,6 +45,7 @@ def test_json_log_has_one_object_per_line_with_node_id() -> None:
     assert second["timestamp"].endswith("Z")
 
 
+@pytest.mark.thorough
 def test_json_log_includes_traceback_in_event(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules[__name__], "CODE", CODE + FAILURE)
     last = json.loads(run("error", "json")[-1])

@@ -34,6 +34,7 @@ assert locking.call_count == 2
 """
 
 
+@pytest.mark.thorough
 def test_the_sdk_imports_locks_and_reads_keys_without_unix_functions(tmp_path):
     subprocess.run([sys.executable, "-c", AS_ON_WINDOWS], cwd=tmp_path, check=True)
 

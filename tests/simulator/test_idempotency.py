@@ -53,6 +53,7 @@ async def auditor_of(payers):
     return ts.Signer(key, payers.operator.principal)
 
 
+@pytest.mark.thorough
 @simulated
 async def test_each_method_tells_a_repeat_from_another_request(payers):
     for name, pay in payers.keyed.items():
@@ -223,6 +224,7 @@ async def test_a_key_is_used_even_if_the_archive_is_unreachable(payers):
     assert (await pay(idempotency_key="old")).sequence == receipt.sequence
 
 
+@pytest.mark.thorough
 @simulated
 async def test_a_batch_with_keys_can_run_again(payers):
     run = partial(payers.transfer_many, idempotency_keys=[*"abcde"])
@@ -267,6 +269,7 @@ async def test_a_list_is_checked_first_and_an_iterator_stays_lazy(payers):
     assert (await payers.simulation.client(payers.payer).resolve(error)).rows[0].status is PAID
 
 
+@pytest.mark.thorough
 @simulated
 async def test_resolve_decides_on_an_idle_ledger_and_never_pays(payers):
     simulation = payers.simulation
@@ -299,6 +302,7 @@ async def test_an_auditor_resolves_an_envelope_without_knowing_its_principal(pay
     assert [row.status for row in message.rows] == [NOT_PAID, PAID]
 
 
+@pytest.mark.thorough
 @simulated
 async def test_an_unknown_outcome_is_retryable_only_if_a_repeat_pays_nothing(payers):
     simulation = payers.simulation

@@ -29,7 +29,7 @@ def look_for(fault: Fault) -> None:
 @pytest.mark.parametrize(
     "scene",
     [
-        pytest.param(scene, id=scene.__name__, marks=_marks(scene, number % 2))
+        pytest.param(scene, id=scene.__name__, marks=_marks(scene, number % 4))
         for number, scene in enumerate(SCENES)
     ],
 )

@@ -39,6 +39,7 @@ def person(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) 
     return typed
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_an_amount_of_another_unit_is_refused_everywhere(run: Run) -> None:
     assert run(*["unit", "new", "EUR", "--exponent", "2", "--issuer", "bob"]).exit_code == 0

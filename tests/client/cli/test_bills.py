@@ -139,6 +139,7 @@ def test_only_estimated_charges_are_marked_as_estimated(
     assert [str(each["sequence"]) for each in records if each["estimated"]] == [estimated]
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("estimated")
 def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
     views = [("till", "bob"), ("till", "alice"), ("alice", "alice")]
@@ -195,6 +196,7 @@ def test_a_refund_after_a_full_payout_says_what_is_missing(run: Run, charged: st
     assert "Keep a reserve" in ran.err
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("charged")
 def test_a_bill_says_which_transfers_it_leaves_out(run: Run) -> None:
     assert "Not included" not in run("bill", "-k", "bob").out

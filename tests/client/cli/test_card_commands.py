@@ -79,6 +79,7 @@ def test_supersedes_option_is_never_ignored(run: Run) -> None:
     assert (again["card"], again["new"]) == (third["card"], False)
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("at_once")
 def test_a_card_can_be_withdrawn(run: Run) -> None:
     (made,) = publish(run, {"m": ACME}, "--in", "0")["cards"]
@@ -101,6 +102,7 @@ def test_a_card_can_be_withdrawn(run: Run) -> None:
     assert next_one["supersedes"] not in {None, made["card"]}
 
 
+@pytest.mark.thorough
 def test_publishing_in_another_unit_requires_an_exchange_rate(run: Run) -> None:
     assert run("unit", "new", "EUR", "--exponent", "9", "--issuer", "alice").exit_code == 0
     assert "in USD, not in EUR" in refused(run, {"m": ACME}, "--unit", "EUR")

@@ -29,6 +29,7 @@ from tallystick_node.peers.identity import transport_identity
 __all__ = ["cluster", "market", "run"]  # fixtures
 
 
+@pytest.mark.thorough
 def test_every_subcommand_has_help(run: Run) -> None:
     ran = run("--help-all")
     assert ran.exit_code == 0
@@ -485,6 +486,7 @@ def test_new_principals_key_file_records_the_principal(run: Run, tmp_path: Path)
     assert run("unit", "new", "X", "--issuer", "dave").exit_code == 3
 
 
+@pytest.mark.thorough
 def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
     blocking_calls.run(market.nodes[2].stop())
     ran = run("status")

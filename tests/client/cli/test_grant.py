@@ -11,6 +11,7 @@ from tallystick.cli.commands import grant as commands
 __all__ = ["cluster", "market", "run"]
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_grant_commands_create_use_and_end_a_grant(run: Run) -> None:
     listed = run("list", "make", "alice", "bob", "-k", "alice", "--json").json["list"]

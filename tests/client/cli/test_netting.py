@@ -67,6 +67,7 @@ def test_netting_show_fails_for_a_non_deferred_unit(run: Run) -> None:
     assert run("netting", "show", "USD", "-k", "alice").exit_code == 1
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_a_solvent_members_postponed_debt_is_named_and_can_be_settled(run: Run) -> None:
     _join(run)

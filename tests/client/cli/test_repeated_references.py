@@ -1,5 +1,6 @@
 """Detects references that were paid again after their idempotency window expired."""
 
+import pytest
 from tests.client.cli.command_line import Run, cluster, market, run
 from tests.client.fake_node import FakeCluster
 
@@ -15,6 +16,7 @@ def forget(cluster: FakeCluster) -> None:
         references.remove(row.sequence_number)
 
 
+@pytest.mark.thorough
 def test_reused_reference_is_listed_with_all_its_payments(run: Run, market: FakeCluster) -> None:
     for line in (
         "account open --unit USD --name spare -k alice",

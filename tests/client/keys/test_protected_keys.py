@@ -69,6 +69,7 @@ def test_a_key_file_cannot_name_another_signer():
         KeyFile.decode(text.replace("ssh-agent", "/bin/sh"))
 
 
+@pytest.mark.thorough
 def test_the_command_adds_changes_and_removes_a_passphrase(run, monkeypatch):  # noqa: F811
     write_key_file(path := Path("ann.key"), KeyFile(KEY, b"p" * 16, "ann"))
     plain = path.read_text()

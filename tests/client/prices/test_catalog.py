@@ -382,6 +382,7 @@ def test_every_offer_has_a_price_or_a_reason_for_having_none(litellm: PriceCatal
 # --- opening
 
 
+@pytest.mark.thorough
 def test_loader_detects_catalog_format_and_compression(tmp_path: Path, genai: PriceCatalog) -> None:
     content = data.read(Bundled.GENAI.value)
     plain, packed = tmp_path / "a.json", tmp_path / "a.json.gz"
@@ -415,6 +416,7 @@ def test_invalid_catalog_file_is_rejected(tmp_path: Path, content: bytes) -> Non
         open_book(path)
 
 
+@pytest.mark.thorough
 def test_decompression_bomb_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "bomb.gz"
     with gzip.open(path, "wb", compresslevel=1) as file:

@@ -48,6 +48,7 @@ def answer(entries: list[HistoryRecord], *, with_conts: bool) -> pb.ListRecordsR
     return pb.ListRecordsResponse(records=rows, effects=effects, conts=conts, next_sequence=9)
 
 
+@pytest.mark.thorough
 def test_pages_decode_with_and_without_continuation_records() -> None:
     kinds = set()
     for entries in random_ledger(7, 60).histories.values():

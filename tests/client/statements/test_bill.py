@@ -25,6 +25,7 @@ STORY = (
 )
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("cluster", "at_once")
 def test_bill_totals_charges_discounts_and_refunds_per_customer(run: Run, tmp_path: Path) -> None:
     (tmp_path / "prices.csv").write_text("model,input,output\nlarge,1,5\n")
@@ -62,6 +63,7 @@ def test_bill_totals_charges_discounts_and_refunds_per_customer(run: Run, tmp_pa
     assert run("bill", "--month", "May", "-k", "bob").exit_code == 2
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("cluster", "at_once")
 def test_providers_share_meter_names_and_no_account_needs_a_name(run: Run, tmp_path: Path) -> None:
     def ok(line: str):

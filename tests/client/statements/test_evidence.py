@@ -77,6 +77,7 @@ def check_offline(run, monkeypatch, directory, online, unpaid):
     assert (ran.json["refunded"], ran.json["commission"]["collected"]) == ("40000", "2000")
 
 
+@pytest.mark.thorough
 def test_evidence_gives_the_same_result_unless_altered(hub, cluster, run, tmp_path, monkeypatch):
     proofs = type(hub.provider.proofs)
     monkeypatch.setattr(proofs, "members", lambda _: MembersFile(cluster.genesis))

@@ -195,6 +195,7 @@ def test_daily_sums_are_the_sums_of_the_charges(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [1, 7])
 def test_invoice_totals_match_the_statement(seed: int, tmp_path: Path) -> None:
     made = random_ledger(seed, 40)

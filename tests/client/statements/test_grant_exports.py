@@ -36,6 +36,7 @@ def rows(run: Run, kind: str, file: str, principal: str) -> list[dict[str, Any]]
         return list(csv.DictReader(read))
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("cluster")
 def test_grant_payments_appear_in_the_sponsors_export(run: Run) -> None:
     for line in STORY:

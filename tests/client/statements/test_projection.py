@@ -70,6 +70,7 @@ def test_debit_and_credit_sides_agree_on_shared_postings(seed: int) -> None:
     assert posted
 
 
+@pytest.mark.thorough
 def test_a_rebuilt_projection_is_the_same() -> None:
     made = random_ledger(7, BLOCKS)
     with project(made) as projection:

@@ -137,6 +137,7 @@ def test_usage_totals_match_the_last_captures(seed: int, cut: Random) -> None:
             )
 
 
+@pytest.mark.thorough
 def test_payer_and_payee_usage_agree_on_random_ledgers() -> None:
     made = random_ledger(5, BLOCKS)
     with project(made) as projection:

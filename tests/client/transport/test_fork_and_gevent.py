@@ -149,6 +149,7 @@ async def run(cluster: FakeCluster, program: str) -> asyncio.subprocess.Process:
     )
 
 
+@pytest.mark.thorough
 async def test_clients_work_on_both_sides_of_a_fork(cluster: FakeCluster) -> None:
     process = await run(cluster, FORKING + AFTER_CALLS)
     said, _ = await process.communicate()
@@ -156,6 +157,7 @@ async def test_clients_work_on_both_sides_of_a_fork(cluster: FakeCluster) -> Non
     assert process.returncode == 0
 
 
+@pytest.mark.thorough
 async def test_streams_open_in_later_loops_and_processes(cluster: FakeCluster) -> None:
     process = await run(cluster, FORKING + STREAMS)
     said, _ = await process.communicate()
@@ -204,6 +206,7 @@ async def test_fork_during_a_call_raises_an_error_in_the_child(cluster: FakeClus
     assert await process.wait() == 0
 
 
+@pytest.mark.thorough
 async def test_the_blocking_client_works_under_gevent(cluster: FakeCluster) -> None:
     process = await run(cluster, GREEN)
     said, _ = await asyncio.wait_for(process.communicate(), 60)
@@ -211,6 +214,7 @@ async def test_the_blocking_client_works_under_gevent(cluster: FakeCluster) -> N
     assert process.returncode == 0
 
 
+@pytest.mark.thorough
 async def test_other_grpc_calls_work_while_the_sdk_starts_under_gevent(
     cluster: FakeCluster,
 ) -> None:

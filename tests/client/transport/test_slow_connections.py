@@ -48,6 +48,7 @@ async def test_a_silent_node_is_skipped(call, position, monkeypatch) -> None:
                     assert await client.accounts.balance(market.payer_account) > 0
 
 
+@pytest.mark.thorough
 async def test_a_response_that_arrives_during_the_next_handshake_counts(market) -> None:
     connection, is_retrying = market.client._connection, asyncio.Event()
     await market.client.status()

@@ -32,6 +32,7 @@ async def pay(market: Market, client: AsyncClient, deadline_s: float = 12) -> No
     assert receipt.ok
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_in_transit", [False, True])
 async def test_a_dropped_connection_is_noticed(market: Market, is_in_transit: bool) -> None:
     leader = market.cluster.leader
@@ -74,6 +75,7 @@ async def test_keepalive_ends_a_dead_transfer_while_probes_succeed(market, monke
     assert len(leader.messages) > 1
 
 
+@pytest.mark.thorough
 async def test_a_node_that_responds_only_to_probes_is_left(market: Market, monkeypatch) -> None:
     monkeypatch.setattr(limits, "MAX_TRANSFER_S", TIMEOUT_S)
     market.cluster.leader.manners.append(Manner.HANG)
@@ -102,6 +104,7 @@ async def test_a_slow_write_is_advised_to_use_smaller_envelopes(
         await paying
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("has_endpoint", [False, True])
 async def test_arriving_blocks_outlast_the_default_deadline(market, monkeypatch, has_endpoint):
     async def ask(node, method, _request, _token, timeout_s, max_s=0.0):

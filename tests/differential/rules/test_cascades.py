@@ -3,6 +3,7 @@
 from collections import Counter
 from random import Random
 
+import pytest
 from tests.differential.book import Book, Member, genesis_for_tests
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, SpecEngine
@@ -53,6 +54,7 @@ def crowd(book: Book, seed: int) -> tuple[Ring, list[Member]]:
     return ring, members
 
 
+@pytest.mark.thorough
 def test_member_failure_cascade_matches_iterative_netting() -> None:
     followed = 0
     for seed in range(CROWDS):

@@ -199,6 +199,7 @@ def test_an_output_is_never_more_than_the_exact_ratio(amount: int, give: int, ta
     assert 0 <= exact - quote.output_of(amount) < 1
 
 
+@pytest.mark.thorough
 @given(amount=st.integers(1, START_AMOUNT), give=AMOUNTS, take=AMOUNTS, off=st.integers(-1, 1))
 def test_both_engines_accept_only_the_exact_output_amount(
     amount: int, give: int, take: int, off: int

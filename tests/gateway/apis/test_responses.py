@@ -21,6 +21,7 @@ class Found(BaseModel):
     city: str
 
 
+@pytest.mark.thorough
 async def test_non_streaming_response_includes_its_cost(place: Place) -> None:
     given: Any = [{"role": "user", "content": "Hello!"}, CALL, RESULT]
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -34,6 +35,7 @@ async def test_non_streaming_response_includes_its_cost(place: Place) -> None:
     assert (asked.body["store"], asked.body["max_output_tokens"]) == (False, 100)
 
 
+@pytest.mark.thorough
 async def test_stream_reports_cost_in_its_last_event(place: Place) -> None:
     async with (
         Gateway(place.settings()) as gateway,

@@ -111,6 +111,7 @@ async def test_a_cap_above_the_servers_maximum_is_lowered(place):
     assert [each.body["max_tokens"] for each in place.model.asked] == [1_000, 512]
 
 
+@pytest.mark.thorough
 async def test_402_reports_affordable_tokens_and_default_cap_shrinks_to_fit(place):
     await leave_only(place, 500)
     async with Gateway(place.settings()) as gateway:
@@ -150,6 +151,7 @@ async def test_the_cap_shrinks_to_a_limit_or_a_mandate(place):
             assert 20 < place.model.asked[-1].body["max_tokens"] < 500 / OUTPUT
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("path", "keep_alive", "failure"),
     [("chat/completions", ": keep-alive", '{"error"'), ("messages", "event: ping", "event: error")],
@@ -192,6 +194,7 @@ async def test_a_full_journal_is_reported_and_serves_nothing_unrecorded(place, m
         assert (await place.chat(gateway)).status == 200
 
 
+@pytest.mark.thorough
 async def test_health_reports_dead_upstreams(place):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         dead = {"upstream": f"http://127.0.0.1:{taken.getsockname()[1]}/v1", "max_output": 9}
@@ -232,6 +235,7 @@ def test_status_counters_start_at_zero():
     assert counts() == before | {"405": 1, "422": 1, "400": 1, "529": 1}
 
 
+@pytest.mark.thorough
 async def test_a_lagging_event_loop_is_reported_as_overload(place, monkeypatch):
     async def hog():
         while True:

@@ -51,6 +51,7 @@ async def test_a_non_streaming_call_that_times_out_pays_only_its_prompt(
     assert place.charged == [(PROMPT_TOKENS, 0, CaptureSource.GATEWAY_COUNTED)] * 3
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("goes_on", [False, True])
 async def test_disconnect_before_usage_arrives_charges_for_delivered_tokens(
     place: Place, goes_on: bool
@@ -91,6 +92,7 @@ async def test_failed_call_is_charged_only_for_delivered_tokens(place: Place) ->
     assert place.earned == PROMPT_TOKENS * INPUT + 3 * OUTPUT
 
 
+@pytest.mark.thorough
 async def test_shutdown_drains_responses_and_charges_interrupted_ones(place: Place) -> None:
     place.model.tokens, place.model.stops_at = 9, 4
 

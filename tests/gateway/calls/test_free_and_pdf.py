@@ -28,6 +28,7 @@ async def test_a_free_model_needs_no_funds_but_keeps_the_rate_limit(place, hub):
     assert third.status == 429
 
 
+@pytest.mark.thorough
 async def test_a_partly_free_model_and_a_joined_providers_need_funds(place, hub):  # noqa: F811
     await hub.join("lab-c", (1, 1), {"prices": FREE})
     key, _ = await hub.customer("bob", 0)

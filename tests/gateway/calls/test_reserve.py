@@ -90,6 +90,7 @@ async def test_daily_limit_error_includes_the_reset_time(place: Place) -> None:
     assert (caught.value.status_code, caught.value.code) == (402, "limit_reached")
 
 
+@pytest.mark.thorough
 async def test_calls_fail_fast_during_a_ledger_outage_and_recover_afterwards(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -115,6 +115,7 @@ async def test_a_pdf_that_cannot_be_counted_is_read_until_its_usage(place, stop,
         assert await stop(gateway, content=pdf, pause_s=0.001) == ESTIMATE
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("choice", "cost"), [({}, ESTIMATE), ({"wait_for_usage": True}, WHOLE)])
 async def test_a_joined_provider_must_opt_in(place, hub, stop, choice, cost):  # noqa: F811
     lab = await hub.join("lab-c", (INPUT, OUTPUT), ROUTE | choice)

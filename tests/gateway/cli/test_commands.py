@@ -86,6 +86,7 @@ def test_a_gateway_sells_all_models_of_a_price_list(run: Run, tmp_path: Path) ->
     assert "below 100" in run("gateway discount acme 100", exit_code=2)["error"]["advice"]
 
 
+@pytest.mark.thorough
 def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None:
     run("gateway init --model m --upstream http://127.0.0.1:1/v1 -k shop")
     made = run("gateway new-key acme --account acme.usd", "--daily", "5 USD")
@@ -148,6 +149,7 @@ def test_a_new_daily_limit_keeps_its_time_zone(run: Run) -> None:
     assert (limit["zone_name"], limit["amount"]) == ("Asia/Shanghai", str(8 * 10**9))
 
 
+@pytest.mark.thorough
 def test_startup_waits_for_the_ledger(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

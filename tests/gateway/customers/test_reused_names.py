@@ -68,6 +68,7 @@ async def test_a_former_member_with_the_copys_name_widens_nothing(seller, team):
     assert await budget_of(seller, team, "ci") == {"daily": 0, "monthly": 5}
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_a_copy_named_after_its_member_makes_a_new_member(seller, team, is_removed):
     service = seller.service

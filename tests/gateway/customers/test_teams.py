@@ -19,6 +19,7 @@ from tallystick_gateway.store import key_rows, members
 pytestmark = pytest.mark.asyncio
 
 
+@pytest.mark.thorough
 async def test_nothing_resets_what_a_member_has_spent(seller):
     service, (team, _) = seller.service, await seller.team(limit={"monthly": 5_000})
     key = await add(seller, team, "Ann@Example.com", monthly=500)
@@ -92,6 +93,7 @@ async def test_concurrent_first_logins_create_one_key(seller):
         assert (await seller.chat(gateway, key)).status == 200
 
 
+@pytest.mark.thorough
 async def test_full_team_forgets_only_members_whose_spending_no_longer_counts(seller, monkeypatch):
     monkeypatch.setattr(limits, "MAX_TEAM_MEMBERS", 2)
     service, (team, _) = seller.service, await seller.team()
@@ -107,6 +109,7 @@ async def test_full_team_forgets_only_members_whose_spending_no_longer_counts(se
     assert {each.identity for each in kept} == {"*", ANN, "new"}
 
 
+@pytest.mark.thorough
 async def test_balance_and_refusal_name_the_limit_that_binds(seller):
     team, _ = await seller.team(limit={"monthly": 600})
     small, large = await add(seller, team, daily=300), await add(seller, team, "bob", total=9_000)

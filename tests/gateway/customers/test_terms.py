@@ -62,6 +62,7 @@ async def test_members_terms_survive_a_change_of_the_teams(seller):
     assert keys.all() == before
 
 
+@pytest.mark.thorough
 async def test_unmanaged_member_that_is_created_again_keeps_its_used_budget(seller):
     team, owner = await unmanaged(seller, monthly=5_000)
     service = seller.service
@@ -83,6 +84,7 @@ async def test_unmanaged_member_that_is_created_again_keeps_its_used_budget(sell
     assert service.keys.get("bot").expires_at == LATER
 
 
+@pytest.mark.thorough
 async def test_replacing_the_revoked_key_of_a_daily_customer_gives_no_more(seller):
     team, _ = await unmanaged(seller, daily=500)
     seller.service.keys.restrict("acme", Restrictions(rate_limit=99))
@@ -95,6 +97,7 @@ async def test_replacing_the_revoked_key_of_a_daily_customer_gives_no_more(selle
     assert 0 < seller.place.earned <= 500
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_interrupted", [False, True])
 async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_interrupted):
     async def fail(*_, **__):
@@ -125,6 +128,7 @@ async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_in
         await service.attach("acme", set(), unlimited)
 
 
+@pytest.mark.thorough
 async def test_key_for_an_account_keeps_its_spending_within_the_cap_on_anchors(seller, monkeypatch):
     monkeypatch.setattr(limits, "MAX_UNNAMED_ANCHORS", 1)
     client, keys, market = seller.service.client, seller.service.keys, seller.place.market
@@ -146,6 +150,7 @@ async def test_key_for_an_account_keeps_its_spending_within_the_cap_on_anchors(s
             assert keys.get(name).expires_at == LATER
 
 
+@pytest.mark.thorough
 async def test_limit_covers_parentless_keys_and_names_the_others(seller):
     team, owner = await unmanaged(seller, monthly=5_000)
     service, client = seller.service, seller.service.client
@@ -182,6 +187,7 @@ async def test_new_member_works_after_the_customer_revoked_its_team_key(seller):
         assert (await seller.chat(gateway, secret)).status == 200
 
 
+@pytest.mark.thorough
 async def test_all_periods_count_from_the_start_while_the_ledger_allows_it(seller, monkeypatch):
     team, _ = await seller.team()
     secret = await add(seller, team, daily=900)
@@ -305,6 +311,7 @@ async def test_member_cannot_get_another_principals_spend_key(seller):
         await seller.service.add_authorized(team, NewMember(ANN), foreign, "")
 
 
+@pytest.mark.thorough
 async def test_budget_alert_counts_what_is_spent_and_not_what_is_held(seller):
     service, model, (team, _) = seller.service, seller.place.model, await seller.team()
     ann, bob = await add(seller, team, daily=5_000), await add(seller, team, "bob")

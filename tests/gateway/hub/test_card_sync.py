@@ -143,6 +143,7 @@ async def new_customer(place: Place, number: int) -> str:
     return place.key_for(Payer(account, signer.principal, signer), f"customer-{number}")
 
 
+@pytest.mark.thorough
 async def test_records_per_call_do_not_depend_on_the_customers(place, seller, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CACHE_ENTRIES", 2)
     ann, bob, eve = [await new_customer(place, each) for each in range(3)]

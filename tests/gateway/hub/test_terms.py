@@ -33,6 +33,7 @@ async def eventually_served_by(guide, name):
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.thorough
 async def test_a_large_price_rise_gets_no_calls_until_the_hub_accepts_it(
     guide, monkeypatch, caplog
 ):

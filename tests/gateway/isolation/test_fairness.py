@@ -5,6 +5,7 @@ import time
 from contextlib import suppress
 from urllib.parse import urlsplit
 
+import pytest
 from tests.gateway.waiting import until
 
 from tallystick import Scope, Signer, SigningKey
@@ -89,6 +90,7 @@ async def test_expensive_requests_delay_only_their_sender(monkeypatch):
     eve.cancel()
 
 
+@pytest.mark.thorough
 async def test_quota_429_affects_only_the_principal_over_quota(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 1.5)
     market, eve = place.market, SigningKey(b"\x79" * 32)

@@ -45,6 +45,7 @@ async def test_a_route_can_forward_the_trace_context(place, hub, is_on, flags, s
     assert reply.headers["x-request-id"] == reply.json["tallystick"]["hold"]
 
 
+@pytest.mark.thorough
 async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub):
     a, b = hub.labs.values()
     async with Gateway(settings(place)) as gateway:
@@ -235,6 +236,7 @@ async def test_a_request_can_name_providers_a_region_and_a_ceiling(place, hub):
     assert not any("provider" in each.body for each in hub.labs["lab-b"].model.asked)
 
 
+@pytest.mark.thorough
 async def test_a_key_is_never_served_outside_its_region(place, hub):
     api_key, _ = await hub.customer("bob", regions=["us"])
     a, b = hub.labs.values()

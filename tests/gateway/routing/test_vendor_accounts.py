@@ -52,6 +52,7 @@ def test_an_error_that_quotes_a_billing_tool_is_about_the_request():
     assert upstream_error(ROUTE, "m", body, 400).is_about_request
 
 
+@pytest.mark.thorough
 async def test_an_empty_account_causes_a_fallback_in_each_api(place, caplog):
     async with (
         fake_model.running() as empty,

@@ -155,6 +155,7 @@ async def test_open_holds_without_a_journal_prevent_startup(place: Place) -> Non
         await until(lambda: place.held == 0)
 
 
+@pytest.mark.thorough
 async def test_second_gateway_in_the_same_directory_is_rejected(place: Place) -> None:
     async with Gateway(place.settings()):
         with pytest.raises(ConfigurationError, match="Another gateway is already running"):
@@ -163,6 +164,7 @@ async def test_second_gateway_in_the_same_directory_is_rejected(place: Place) ->
         pass
 
 
+@pytest.mark.thorough
 async def test_gateway_refuses_to_start_from_a_copied_directory(
     place: Place, tmp_path: Path
 ) -> None:

@@ -24,6 +24,7 @@ async def model_of_a_call(place, settings):
     return place.sent(Reserve)[-1].terms.model
 
 
+@pytest.mark.thorough
 async def test_only_the_sellers_names_count_and_then_the_name_owners(place, settings):
     market, names = place.market, place.market.client.names
     await names.register(*NEW, signer=market.payer)
@@ -37,6 +38,7 @@ async def test_only_the_sellers_names_count_and_then_the_name_owners(place, sett
     assert await model_of_a_call(place, settings) == sellers.id
 
 
+@pytest.mark.thorough
 async def test_concurrent_workers_agree_on_a_name(place, settings):
     database = ApiKeys(place.directory).database
     owners = [NameOwner(place.market.client, database, settings) for _ in range(3)]

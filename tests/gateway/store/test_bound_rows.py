@@ -41,6 +41,7 @@ def altered(value):
     return value + type(value)(b"x" if isinstance(value, bytes) else 1)
 
 
+@pytest.mark.thorough
 def test_no_column_of_a_bound_table_can_be_altered(store, caplog):
     for table in schema.BOUND:
         with store.connect() as connection:
@@ -93,6 +94,7 @@ def test_a_change_does_not_bind_an_altered_row(store):
     assert [(x.name, x.rate_limit) for x in keys(store).all()] == [("ann", 5)]
 
 
+@pytest.mark.thorough
 def test_unreadable_values_do_not_fail_a_query(store):
     if store.is_remote:
         sql(store, "INSERT INTO replica_files VALUES ('other', 'x', NULL)")
@@ -129,6 +131,7 @@ def test_a_redefined_comparison_matches_no_other_key(store):
     assert keys(store).find_by_hash(wrong) is None
 
 
+@pytest.mark.thorough
 def test_maintenance_keeps_genuine_rows_and_launders_none(store, tmp_path, monkeypatch):
     sql(store, FORGED_CREDIT)
     with store.connect() as connection:

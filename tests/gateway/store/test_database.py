@@ -85,6 +85,7 @@ def test_a_database_with_its_own_secret_keeps_an_existing_secret_file(tmp_path, 
     assert seed_of(tmp_path, secret) == KEY.seed
 
 
+@pytest.mark.thorough
 def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
     old, new = tmp_path / "old", tmp_path / "new"
     secret = ApiKeys(old).make("ann", PAYER, Restrictions(regions=["eu"]))

@@ -52,6 +52,7 @@ async def legacy_debit(shop: Shop, team, debit_id: str, amount: int, age_s=0, *,
         shop.database.put(change, WITHDRAWALS, [row], envelope=b"" if is_sent else envelope)
 
 
+@pytest.mark.thorough
 @on_both
 async def test_concurrent_requests_take_the_money_once(shop: Shop):
     team = await shop.team("acme", 100)
@@ -61,6 +62,7 @@ async def test_concurrent_requests_take_the_money_once(shop: Shop):
     assert len(shop.database.rows(CREDITS)) == 1  # which an older replica would pay
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("has_float", [True, False])
 async def test_a_gateway_completes_interrupted_debits(shop: Shop, monkeypatch, has_float):
     sent, unsent, old = [await shop.team(name, 100) for name in ("sent", "unsent", "old")]
@@ -160,6 +162,7 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     assert [top_ups.read_amount(x["shortfall"]) for x in listed["unsettled_debits"]] == [30, 9, 3]
 
 
+@pytest.mark.thorough
 async def test_a_lost_partial_chargeback_takes_no_more_than_it_did(shop: Shop):
     team = await shop.team("acme", 5)
     async with shop.losing_records():

@@ -50,6 +50,7 @@ def test_empty_tree_has_empty_root_and_no_proofs() -> None:
         merkle_tiles.consistency_proof(read, 0, 5)
 
 
+@pytest.mark.thorough
 @given(st.data())
 def test_tile_inclusion_proof_matches_full_tree(data: st.DataObject) -> None:
     size = data.draw(st.integers(1, 1_100))

@@ -91,6 +91,7 @@ SPOILED: Final = (
 )
 
 
+@pytest.mark.thorough
 @given(STRATEGY, nonces)
 def test_subsidy_record_round_trips(record: records.Record, nonce: bytes) -> None:
     data = record.encode(nonce * record.record_count)

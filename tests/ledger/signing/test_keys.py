@@ -64,6 +64,7 @@ def test_signature_verifies_only_for_signed_message(seed: bytes, message: bytes)
     assert keys.is_acceptable_key(key.public_key)
 
 
+@pytest.mark.thorough
 @given(st.integers(0, 511), st.integers(0, 255))
 def test_bit_flip_in_signature_or_key_fails_verification(bit: int, key_bit: int) -> None:
     key = keys.SigningKey(b"k" * 32)

@@ -51,6 +51,7 @@ def run(table: Table[int, Thing], steps: Steps) -> None:
             table.put(key, Thing(key, group, alias))
 
 
+@pytest.mark.thorough
 @given(STEPS, STEPS)
 def test_rollback_restores_rows_and_indexes(
     before: Steps,

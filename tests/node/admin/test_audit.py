@@ -73,6 +73,7 @@ async def test_intact_ledger_passes_audit(ledger: Ledger, by_specification: bool
     assert found.signatures >= found.envelopes == found.tree_size == max(ledger.signed)
 
 
+@pytest.mark.thorough
 async def test_audit_detects_any_flipped_bit(ledger: Ledger) -> None:
     """The audit detects any flipped bit, because the last tree head was signed."""
     chance = random.Random(5)

@@ -89,6 +89,7 @@ async def test_small_message_flood_does_not_starve_event_loop(
         assert 0 < most <= 2 * STREAM_WINDOW
 
 
+@pytest.mark.thorough
 async def test_direct_connection_enforces_message_size_bounds(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)

@@ -94,6 +94,7 @@ def send_records(port: int, authority: bytes, keys: Path, plain_texts: list[byte
     return b""
 
 
+@pytest.mark.thorough
 async def test_tls_write_failure_closes_connection_and_node_keeps_serving(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -110,6 +111,7 @@ async def test_tls_write_failure_closes_connection_and_node_keeps_serving(
     assert "failed to respond" not in capsys.readouterr().out
 
 
+@pytest.mark.thorough
 async def test_too_many_empty_tls_records_close_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
@@ -123,6 +125,7 @@ async def test_too_many_empty_tls_records_close_connection(tmp_path: Path) -> No
                 assert bool(answer) == (count == MAX_RECORDS_WITHOUT_DATA)
 
 
+@pytest.mark.thorough
 async def test_tiny_tls_records_are_processed_in_bounded_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,6 +44,7 @@ async def _debt(world: World) -> tuple[UnitId, AccountId, AccountId]:
     return created.id, tab, slate
 
 
+@pytest.mark.thorough
 async def test_issuer_and_auditors_read_all_netting_and_members_only_their_own(
     tmp_path: Path,
 ) -> None:

@@ -120,6 +120,7 @@ async def test_returning_follower_catches_up_from_disk(cluster: Cluster) -> None
     await cluster.until(lambda: late.blocks == blocks, "the late follower")
 
 
+@pytest.mark.thorough
 async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
@@ -151,6 +152,7 @@ async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None
         assert min(indexes) >= committed
 
 
+@pytest.mark.thorough
 async def test_a_read_survives_the_loss_of_the_leader(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +169,7 @@ async def test_a_read_survives_the_loss_of_the_leader(
     await stopping
 
 
+@pytest.mark.thorough
 async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
@@ -216,6 +219,7 @@ async def test_full_cluster_restart_loses_no_blocks(cluster: Cluster) -> None:
     assert len(cluster.up) == len(NODES)
 
 
+@pytest.mark.thorough
 async def test_follower_with_full_disk_still_votes(cluster):
     """It stores no blocks, and its votes must not queue behind them."""
     await cluster.start()
@@ -230,6 +234,7 @@ async def test_follower_with_full_disk_still_votes(cluster):
     await cluster.until_all_have(blocks)
 
 
+@pytest.mark.thorough
 async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     """A follower stores all that its leader still accepts, or commits would stall silently."""
     small = SimpleNamespace(f_blocks=300 << 8, f_frsize=4096, f_bavail=31 << 8)
@@ -241,6 +246,7 @@ async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     await cluster.until_all_have(await cluster.commit(3))
 
 
+@pytest.mark.thorough
 async def test_leader_is_elected_when_all_disks_are_full(cluster):
     """The leader must commit its term's first entry before it can respond to anyone."""
     await cluster.start()

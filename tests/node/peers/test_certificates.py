@@ -131,6 +131,7 @@ async def test_direct_connections_never_serve_invalid_certificate(cluster: Clust
     assert served(certificates) == newer
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("loads_expired")
 async def test_renewed_certificates_load_without_restart(cluster: Cluster) -> None:
     """Expired certificates disconnect the nodes, which log it and recover without a restart."""

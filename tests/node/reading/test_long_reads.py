@@ -56,6 +56,7 @@ def _spied(
     return service(reads, authenticator, Spied(kernel, calls), **arguments)
 
 
+@pytest.mark.thorough
 async def test_long_reads_run_off_event_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -39,6 +39,7 @@ def test_every_draft_rules_version_is_rejected(tmp_path: Path, noted: bytes, dra
             refuse_draft(tmp_path, 3)
 
 
+@pytest.mark.thorough
 def test_node_with_draft_rules_does_not_start(tmp_path: Path) -> None:
     node = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns()).node_directory(1)
     (node / DRAFT_FILE).write_text("2 2\n")

@@ -123,6 +123,7 @@ def test_log_prefix_never_stored_is_not_reported_as_damage(tmp_path: Path) -> No
     store.close()
 
 
+@pytest.mark.thorough
 def test_sealing_reclaims_database_space(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     for index in range(1, 41):

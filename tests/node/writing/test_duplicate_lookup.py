@@ -120,6 +120,7 @@ async def test_expired_envelope_with_bad_signature_causes_no_wait(past: Past) ->
     assert past.originals.undecided_until_ns == 0
 
 
+@pytest.mark.thorough
 async def test_idle_ledger_ticks_to_resolve_expired_envelope(tmp_path: Path) -> None:
     async with running_node(tmp_path / "cluster") as (node, layout):
         slow_clock = Environment(lambda: time.time_ns() - 60 * SECOND_NS)

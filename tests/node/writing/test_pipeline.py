@@ -128,6 +128,7 @@ async def test_cancelled_caller_does_not_block_others(rig: Rig) -> None:
     assert codes(await stays) == [Code.OK]
 
 
+@pytest.mark.thorough
 async def test_bulk_blocks_are_pipelined_up_to_in_flight_limit(rig: Rig) -> None:
     rig.pipeline._group_commit.pacer.record_throughput(MAX_BLOCK_BODY_BYTES, 0.1, 0)
     tasks = [rig.submit(message_of(rig), f"c{n}") for n in range(BULK_ENTRIES_IN_FLIGHT + 2)]
