@@ -4,7 +4,7 @@
 
 Before a call, the gateway holds the most that it can cost on the customer's account. Afterwards it
 charges the usage. It is a client of the ledger like any other. docs/guides/gateway.md is its
-manual, and docs/architecture.md describes its folders.
+manual, and docs/architecture.md describes its design.
 """
 
 from importlib import import_module
