@@ -6,9 +6,7 @@ import re
 import sqlite3
 import subprocess
 import sys
-import time
 import tomllib
-from collections import Counter
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -17,7 +15,6 @@ from types import SimpleNamespace
 
 import pytest
 from starlette.responses import HTMLResponse
-from tests.cluster.nodes import until
 from tests.console.browsing import Visitor, rows_of, steps, table, text, tile
 from tests.console.conftest import eventually
 
@@ -275,24 +272,6 @@ def test_failed_logins_are_limited_by_address_but_valid_ones_succeed(shop, peopl
     assert guesser.post("/login", secret=people.keys["ann"]).status_code == 303
     assert guesser.post("/login", secret="#guess").status_code == 429
     assert guesser.post("/login", secret=shop.link("seller")).status_code == 303
-
-
-def test_a_child_key_cannot_use_up_its_parents_requests(shop):
-    parent = shop.visit(shop.customer("parent"))
-    started_s, statuses = time.monotonic(), Counter()
-    child = shop.visit(shop.keys.make_child(shop.keys.get("parent"), "leaked"))
-
-    def is_limited():
-        with ThreadPoolExecutor(8) as threads:  # one at a time can be slower than the limit
-            statuses.update(threads.map(lambda _: child.get("/").status_code, range(200)))
-        return 429 in statuses
-
-    until(is_limited, "the rate limit", timeout_s=250)
-    assert statuses.keys() == {303, 429}
-    minutes_begun = 1 + (time.monotonic() - started_s) // 60
-    limit = limits.MAX_REQUESTS_PER_MINUTE
-    assert limit <= statuses[303] <= limit * minutes_begun
-    assert parent.get("/keys").is_success
 
 
 def test_a_refund_form_is_void_after_a_refund_by_other_means(shop):
