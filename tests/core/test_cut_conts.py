@@ -76,6 +76,7 @@ def test_cut_conts_rejects_missing_sequence_or_malformed_input() -> None:
         cut_conts(b"", _packed(first))
 
 
+@pytest.mark.thorough
 @settings(max_examples=300, deadline=None)
 @given(
     number=st.integers(0, len(_blocks()) - 1),

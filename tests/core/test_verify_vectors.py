@@ -109,6 +109,7 @@ def test_signature_r_is_hashed_without_canonicalization(r: bytes) -> None:
     assert not verifies(key, r + for_canonical_r[32:])
 
 
+@pytest.mark.thorough
 def test_mixed_order_points_verify_with_the_cofactor() -> None:
     holds_without_cofactor = set()
     for in_key, in_r in product(range(8), repeat=2):

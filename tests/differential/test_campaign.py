@@ -77,6 +77,7 @@ def test_engines_agree_on_200_random_blocks() -> None:
     assert set(tally.causes) == set(Cause)
 
 
+@pytest.mark.thorough
 def test_engines_agree_on_random_blocks_under_newest_rules() -> None:
     """Covers a ledger created with the newest rules and one upgraded to them."""
     tally = Tally()

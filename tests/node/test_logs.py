@@ -77,6 +77,7 @@ def test_repeated_frame_rejection_is_logged_once(
     ]
 
 
+@pytest.mark.thorough
 def test_console_format_escapes_control_characters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules[__name__], "CODE", CODE + 'early.error("x", why="\\u202e")')
     assert "\\u202e" in run("error", "console")[-1]

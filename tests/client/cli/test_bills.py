@@ -126,6 +126,7 @@ def estimated(run: Run, charged: str) -> str:
     return str(priced.receipt.sequence)
 
 
+@pytest.mark.thorough
 def test_only_estimated_charges_are_marked_as_estimated(
     run: Run, charged: str, estimated: str
 ) -> None:

@@ -46,6 +46,7 @@ def states(run: Run) -> dict[str, str]:
     }
 
 
+@pytest.mark.thorough
 def test_price_change_supersedes_the_previous_card(run: Run) -> None:
     (first,) = publish(run, {"m": ACME})["cards"]
     (again,) = publish(run, {"m": ACME})["cards"]

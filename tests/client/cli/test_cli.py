@@ -115,6 +115,7 @@ def test_an_unknown_outcome_exits_4_with_the_id(market: FakeCluster, run: Run) -
     assert ran.json["presence"] == "FOUND"
 
 
+@pytest.mark.thorough
 def test_no_connection_exits_5(
     market: FakeCluster, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -75,6 +75,7 @@ def test_pages_decode_with_and_without_continuation_records() -> None:
     assert {Kind.RESERVE, Kind.CAPTURE, Kind.METER} <= kinds
 
 
+@pytest.mark.thorough
 def test_watch_responses_include_continuation_records() -> None:
     of_page = answer(entries_with_conts(), with_conts=True)
     told = pb.WatchResponse(records=of_page.records, effects=of_page.effects, conts=of_page.conts)

@@ -56,6 +56,7 @@ def from_postings(projection, account, from_ns, to_ns, zone):
     return sums_of(Exported(account, OWNER, "", 0, *rows, None, other), zone)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sums_equal_statements_and_invoices_from_postings(seed):
     made, zone = random_ledger(seed, BLOCKS), parse_zone("Asia/Kathmandu")

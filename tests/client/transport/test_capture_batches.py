@@ -139,6 +139,7 @@ async def test_a_short_deadline_ends_only_its_own_wait(market, provider, holds):
     assert (await patient).envelope_id == error.envelope_id
 
 
+@pytest.mark.thorough
 async def test_an_unconfirmed_rejection_delays_no_other_capture(market, provider, holds):
     for node in market.cluster.nodes[1:]:
         await node.stop()

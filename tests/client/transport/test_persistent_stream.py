@@ -67,6 +67,7 @@ async def test_client_falls_back_to_unary_calls_without_stream_support() -> None
         await node.close()
 
 
+@pytest.mark.thorough
 async def test_unanswered_payment_is_retried_and_paid_once(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -49,6 +49,7 @@ async def test_embeddings_without_valid_usage_are_charged_by_estimate(
     assert (made, source) == (0, CaptureSource.GATEWAY_COUNTED)
 
 
+@pytest.mark.thorough
 async def test_model_serves_either_text_or_embeddings(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         with pytest.raises(openai.BadRequestError, match="only generates text"):

@@ -50,6 +50,7 @@ async def test_stream_reports_cost_in_its_last_event(place: Place) -> None:
     assert place.earned == COST
 
 
+@pytest.mark.thorough
 async def test_conversation_continues_with_sdk_response_objects(place: Place) -> None:
     place.model.words = ('{"city": ', '"Oslo"}')
     given: list[Any] = []
@@ -62,6 +63,7 @@ async def test_conversation_continues_with_sdk_response_objects(place: Place) ->
     assert [made for _, made, _ in place.charged] == [2, 2]
 
 
+@pytest.mark.thorough
 async def test_disconnected_client_pays_for_generated_tokens(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -51,6 +51,7 @@ async def test_new_prices_need_no_restart_and_fail_no_call(place: Place) -> None
     assert first.card == place.next_card
 
 
+@pytest.mark.thorough
 async def test_a_discount_applies_from_the_next_call_on(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         await call(client)

@@ -73,6 +73,7 @@ async def test_charge_matches_reported_usage_for_every_server_and_api(place, rou
                     assert '"fake"' not in reply.text, case  # the server's name for the model
 
 
+@pytest.mark.thorough
 async def test_an_assembled_response_equals_the_servers_own(place):
     place.model.reasoning, place.model.tool_calls = 2, (("f", {"a": 1}), ("g", {"b": [2]}))
     route = place.settings().routes["m-small"]
@@ -140,6 +141,7 @@ async def test_output_beyond_the_cap_extends_the_hold(place):
     assert 2 <= len(place.sent(Extend)) <= 6
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("path", PROMPTS)
 async def test_output_is_limited_to_the_hold_if_extension_fails(place, path, caplog):
     place.model.tokens, place.model.ignores_cap, place.model.prompt_tokens = 700, True, 200
@@ -170,6 +172,7 @@ async def test_a_prompt_beyond_its_hold_stops_the_stream(place):
     assert place.earned == place.sent(Reserve)[0].maximum
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("mode", "path", "probes"),
     [
@@ -208,6 +211,7 @@ async def test_missing_usage_is_estimated_at_fixed_rates(place):
     )
 
 
+@pytest.mark.thorough
 async def test_a_route_can_let_abandoned_calls_finish(place):
     async with Gateway(place.settings(AT_END | {"finish_abandoned": True})) as gateway:
         cancelling = asyncio.create_task(cancel(place, gateway, CHAT, {"messages": HELLO}, 0))
@@ -228,6 +232,7 @@ async def test_a_key_that_keeps_abandoning_calls_gets_429(place):
     assert 1 <= int(reply.headers["retry-after"]) <= 60
 
 
+@pytest.mark.thorough
 async def test_a_call_without_output_costs_only_a_reported_prompt(place):
     role = 'data: {"choices": [{"delta": {"role": "assistant", "content": ""}}]}\n\n'
     end = 'data: {"choices": [{"finish_reason": "stop"}], "usage": %s}\n\n'
@@ -242,6 +247,7 @@ async def test_a_call_without_output_costs_only_a_reported_prompt(place):
             assert ((await place.chat(gateway, stream=True)).status, place.earned) == (status, cost)
 
 
+@pytest.mark.thorough
 async def test_running_usage_is_passed_on_only_when_asked_for(place):
     async with Gateway(place.settings(AT_END)) as gateway:
         options = {"continuous_usage_stats": True}

@@ -18,6 +18,7 @@ FILE = {"filename": "a.pdf", "file_data": "data:application/pdf;base64,JVBERi0x"
 SOURCE = {"type": "base64", "media_type": "application/pdf", "data": "JVBERi0x"}
 
 
+@pytest.mark.thorough
 async def test_a_free_model_needs_no_funds_but_keeps_the_rate_limit(place, hub):  # noqa: F811
     key, _ = await hub.customer("bob", 0, rate_limit=2)
     async with Gateway(settings(place, own=True, prices=FREE)) as gateway:
@@ -52,6 +53,7 @@ async def test_a_pdf_is_forwarded_and_charged_even_far_beyond_its_hold(place):
     assert place.earned == 3 * (600_000 * INPUT + 5 * OUTPUT)
 
 
+@pytest.mark.thorough
 async def test_a_pdf_does_not_let_a_joined_provider_report_any_count(place, hub):  # noqa: F811
     lab = await hub.join("lab-c", (1, 1), {"image_tokens": 9})
     lab.model.prompt_tokens = 600_000

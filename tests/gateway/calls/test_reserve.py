@@ -30,6 +30,7 @@ async def most(place: Place, gateway: Gateway) -> int:
     return int(place.sent(Reserve)[-1].maximum)
 
 
+@pytest.mark.thorough
 async def test_concurrent_calls_wait_for_held_funds_and_all_succeed(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         held = await most(place, gateway)
@@ -46,6 +47,7 @@ async def test_concurrent_calls_wait_for_held_funds_and_all_succeed(place: Place
     assert asked <= 3 * 8  # each rejection is a log record, so retries are bounded
 
 
+@pytest.mark.thorough
 async def test_timeout_waiting_for_held_funds_gives_429_with_retry_after(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

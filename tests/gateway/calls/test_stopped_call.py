@@ -59,6 +59,7 @@ def stop(place, monkeypatch):
     return run
 
 
+@pytest.mark.thorough
 async def test_a_cached_call_that_is_stopped_costs_its_real_usage(place, stop):
     async with Gateway(place.settings(ROUTE)) as gateway:
         for path in (CHAT, "completions", "responses", "messages"):
@@ -74,12 +75,14 @@ async def test_an_uncached_call_costs_the_estimate_and_counts_as_abandoned(place
         assert (await place.chat(gateway)).error == (429, "too_many_abandoned")
 
 
+@pytest.mark.thorough
 async def test_reading_ends_when_the_output_costs_more_than_the_discount(place, stop):
     async with Gateway(place.settings(ROUTE)) as gateway:
         assert await stop(gateway, tokens=9_000, pause_s=0.001) == ESTIMATE
     assert PROMPT / OUTPUT < place.model.asked[0].sent < 9_000
 
 
+@pytest.mark.thorough
 async def test_reading_on_occupies_a_slot_and_has_a_deadline(place, stop, monkeypatch):
     async def call_again():
         assert "concurrent" in (await place.chat(gateway)).text
@@ -100,6 +103,7 @@ async def test_stopping_before_the_last_word_does_not_save_hidden_reasoning(
         assert await stop(gateway, **script) == ESTIMATE + 50 * OUTPUT
 
 
+@pytest.mark.thorough
 async def test_stopping_a_short_prompt_does_not_count_as_abandoned(place, stop, monkeypatch):
     monkeypatch.setattr(limits, "DRAIN_S", 60)
     async with Gateway(place.settings(ROUTE, max_abandoned=1)) as gateway:

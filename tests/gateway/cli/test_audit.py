@@ -1,5 +1,6 @@
 """What commands put into the audit log, and names that a stranger may have chosen."""
 
+import pytest
 from tests.client.cli.command_line import run  # noqa: F401 - fixtures
 from tests.gateway.cli.parties import at  # noqa: F401 - fixtures
 
@@ -15,6 +16,7 @@ def test_an_invitation_by_command_is_recorded(at):
     assert entry["actor"].startswith("command:")
 
 
+@pytest.mark.thorough
 def test_a_customer_gets_no_credit_for_a_name_in_the_address_book(at):
     at("hub", "gateway add-customer acme --managed")
     at("hub", "gateway add-customer stranger --managed")

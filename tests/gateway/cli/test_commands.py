@@ -139,6 +139,7 @@ def test_command_errors_give_advice_and_copied_directory_is_detected(
         run_gateway(Settings.load(tmp_path / "copy"))
 
 
+@pytest.mark.thorough
 def test_a_new_daily_limit_keeps_its_time_zone(run: Run) -> None:
     run("zone make Asia/Shanghai --from 2020-01-01 --until 2040-01-01 -o zone.json")
     run("zone publish zone.json")

@@ -84,6 +84,7 @@ async def test_crash_before_the_keys_are_stored_adds_nobody_and_wastes_no_key(se
     assert len(await service.client.keys(signer=await service.owner(team))) == 3 + 3
 
 
+@pytest.mark.thorough
 async def test_concurrent_first_logins_create_one_key(seller):
     team, _ = await seller.team()
     results = await asyncio.gather(*(add(seller, team) for _ in range(4)), return_exceptions=True)
@@ -128,6 +129,7 @@ async def test_balance_and_refusal_name_the_limit_that_binds(seller):
             assert words in (await spend_all(seller, gateway, key)).json["error"]["message"]
 
 
+@pytest.mark.thorough
 async def test_member_that_waits_for_its_own_budget_does_not_hold_up_the_team(seller):
     team, _ = await seller.team()
     ann, bob = await add(seller, team, daily=1_500), await add(seller, team, "bob")

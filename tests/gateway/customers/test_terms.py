@@ -49,6 +49,7 @@ async def add_lead(service, team, **restrictions) -> Actor:
     return Actor(service.keys.get("lead"), is_lead=True)
 
 
+@pytest.mark.thorough
 async def test_members_terms_survive_a_change_of_the_teams(seller):
     keys, (team, _) = seller.service.keys, await seller.team()
     own = Restrictions(models=["a"], expires_at=LATER, max_price="input=9,output=10")
@@ -179,6 +180,7 @@ async def test_limit_covers_parentless_keys_and_names_the_others(seller):
     assert (await _team_keys(service, team)).outside["nested"] == nested.public_key.hex()
 
 
+@pytest.mark.thorough
 async def test_new_member_works_after_the_customer_revoked_its_team_key(seller):
     team, owner = await unmanaged(seller, monthly=5_000)
     await seller.service.client.keys.revoke(bytes.fromhex(team.team_key), signer=owner)
@@ -244,6 +246,7 @@ async def test_a_lead_passes_its_limits_on_routing_to_the_members_that_it_adds(s
     assert (key.providers, key.regions, key.max_price) == (("lab",), ("eu",), "input=2")
 
 
+@pytest.mark.thorough
 async def test_logins_reach_only_the_members_that_they_lead(seller):
     service, (team, _), (other, _) = seller.service, await seller.team(), await seller.team("other")
     lead = await add_lead(service, team)
@@ -342,6 +345,7 @@ async def test_address_book_gets_only_names_that_are_free(seller):
     assert book.account(f"acme.{seller.settings.unit}") == team.id
 
 
+@pytest.mark.thorough
 async def test_leads_cannot_hide_that_a_leaked_key_made_their_keys(seller):
     service, keys = seller.service, seller.service.keys
     team, _ = await seller.team()
@@ -426,6 +430,7 @@ async def test_a_lead_rotates_neither_copies_nor_children_of_other_members(selle
             seller.service.rotate_key(key, Actor(keys.get("acme"), is_lead=True))
 
 
+@pytest.mark.thorough
 async def test_a_returning_member_gets_neither_the_leads_terms_nor_the_default_budget(seller):
     service, (team, _) = seller.service, await seller.team()
     lead = await add_lead(service, team, models=["a", "b"], expires_at=LATER + 1)

@@ -75,6 +75,7 @@ async def test_cors_allows_only_configured_origins(place, origins, allowed):
     assert "x-tallystick-cost" in reply.headers["access-control-expose-headers"]
 
 
+@pytest.mark.thorough
 async def test_edited_prices_apply_without_a_restart(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RELOAD_EVERY_S", 0.01)
     caplog.set_level("INFO")

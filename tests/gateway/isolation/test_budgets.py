@@ -93,6 +93,7 @@ async def test_connections_serve_again_after_their_refused_uploads_are_discarded
             await asyncio.gather(upload(), upload(), upload())
 
 
+@pytest.mark.thorough
 async def test_a_key_that_is_revoked_before_the_body_arrives_gets_401(place, memory):
     body = json.dumps(MODEL | {"messages": HELLO}).encode()
     async with Gateway(place.settings()) as gateway:
@@ -127,6 +128,7 @@ async def test_an_oversized_response_of_a_provider_causes_a_fallback(place, hub)
             assert served_by(await place.chat(gateway, provider="lab-a")) == "lab-a"
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("memory")
 async def test_a_stream_may_be_longer_than_the_budget(place):
     chunk = {"choices": [{"delta": {"content": "a"}, "finish_reason": "stop"}], "x": "x" * 100_000}
@@ -135,6 +137,7 @@ async def test_a_stream_may_be_longer_than_the_budget(place):
         assert (await place.chat(gateway, stream=True)).text.endswith("[DONE]\n\n")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("party", "status"), [("responses to {}", 429), ("from lab-a", 200)])
 async def test_only_a_providers_full_budget_causes_a_fallback(
     place,

@@ -50,6 +50,7 @@ async def cost(place, gateway, model="m-small"):
     return place.earned - before
 
 
+@pytest.mark.thorough
 async def test_bad_routes_neither_stop_the_start_nor_freeze_prices(place, file, caplog):
     caplog.set_level("INFO")
     (place.directory / "empty").mkdir()

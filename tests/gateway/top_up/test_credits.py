@@ -242,6 +242,7 @@ async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeyp
     assert (await shop.balance(ann), await shop.balance(bob)) == (3 * USD, USD)
 
 
+@pytest.mark.thorough
 async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, monkeypatch):
     ann, top_ups = await shop.account(), shop.top_ups
     for step, error in (("transferred", CreditConflict), ("signed", CreditPending)):

@@ -70,6 +70,7 @@ def test_bulk_reserves_match_individual_encoding(some: list[Row], unique: bool) 
     assert made == b"".join(one_by_one)
 
 
+@pytest.mark.thorough
 @given(rows, st.sampled_from(CaptureSource), st.booleans())
 def test_bulk_captures_match_individual_encoding(
     some: list[Row], source: CaptureSource, final: bool

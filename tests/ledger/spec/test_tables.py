@@ -80,6 +80,7 @@ def test_index_lookups_match_rows(
         assert table.find(number) == next((row for row in rows if row.alias == number), None)
 
 
+@pytest.mark.thorough
 @given(STEPS, STEPS)
 def test_commit_keeps_all_changes(
     before: Steps,

@@ -423,6 +423,7 @@ async def test_stopping_ends_calls_with_a_status_after_the_grace_period(serve, s
         await until(lambda: not service.waiting)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("reads_on", [True, False])
 async def test_a_closing_connection_waits_briefly_for_a_partly_sent_message(serve, reads_on):
     async with serve(status_timeout=30 if reads_on else 2) as port:

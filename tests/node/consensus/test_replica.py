@@ -24,6 +24,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     await made.stop()
 
 
+@pytest.mark.thorough
 async def test_all_nodes_agree_on_one_elected_leader(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -55,6 +56,7 @@ async def test_blocks_reach_all_nodes_and_their_disks(cluster: Cluster) -> None:
     await cluster.until_all_have(blocks)
 
 
+@pytest.mark.thorough
 async def test_a_follower_refuses_to_propose(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -141,6 +143,7 @@ async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.commit(1)
 
 
+@pytest.mark.thorough
 async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None:
     await cluster.start()
     await cluster.commit(3)
@@ -186,6 +189,7 @@ async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     blocks += await cluster.commit(2)
 
 
+@pytest.mark.thorough
 async def test_leadership_transfer_works_right_after_quorum_check(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
