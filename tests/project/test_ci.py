@@ -88,20 +88,57 @@ def test_the_summary_names_steps_and_the_slowest_tests(repository_root, tmp_path
     ]
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("failing", ["", "docs", "test-core"])
-def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tmp_path, failing):
+def run_ci(repository_root, tmp_path, recipe: str, bash_startup: str = ""):
+    """Runs `.ci/run` with one recipe for all of its targets."""
     shutil.copytree(repository_root / ".ci", tmp_path / ".ci")
     (tmp_path / ".ci/gauge.py").write_text("print(0)")
     (tmp_path / "report.xml").write_text('<testsuite tests="1"/>')
-    (tmp_path / "Makefile").write_text(f"%:\n\tcp report.xml $(REPORTS); test $@ != '{failing}'\n")
-    done = subprocess.run(
+    (tmp_path / "Makefile").write_text(f"%:\n\tcp report.xml $(REPORTS); {recipe}\n")
+    startup = tmp_path / "startup.sh"
+    startup.write_text(bash_startup)
+    return subprocess.run(
         [tmp_path / ".ci/run", "--no-install"],
-        env={"PATH": os.environ["PATH"], "EXTERNAL_DATA": "missing"},
+        env={"PATH": os.environ["PATH"], "EXTERNAL_DATA": "missing", "BASH_ENV": startup},
         check=False,
         capture_output=True,
         text=True,
     )
+
+
+# What bash 5.2 does once a later child has the process ID of a job that has ended.
+FORGET_ENDED_JOBS = """
+wait() {
+    [ "$1" = "$!" ] || kill -0 "$1" || return 127
+    builtin wait "$1"
+}
+"""
+# Kills the shell that runs the background steps, as it begins one of them.
+KILL_BACKGROUND_STEPS = """
+printf() {
+    [ "${2:-}" != test-core ] || kill -KILL $BASHPID
+    builtin printf "$@"
+}
+"""
+
+
+@pytest.mark.thorough
+def test_the_merge_check_survives_reused_process_ids(repository_root, tmp_path):
+    done = run_ci(repository_root, tmp_path, "true", FORGET_ENDED_JOBS)
+    assert done.returncode == 0, done.stderr
+    assert "passed  make test-upgrade" in done.stdout
+
+
+@pytest.mark.thorough
+def test_the_merge_check_fails_if_background_steps_are_killed(repository_root, tmp_path):
+    done = run_ci(repository_root, tmp_path, "true", KILL_BACKGROUND_STEPS)
+    assert done.returncode == 1
+    assert "FAILED  computing (ended early)" in done.stdout
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("failing", ["", "docs", "test-core"])
+def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tmp_path, failing):
+    done = run_ci(repository_root, tmp_path, f"test $@ != '{failing}'")
     assert done.returncode == (1 if failing else 0), done.stderr
     assert re.findall(r"FAILED  make (.*)", done.stdout) == failing.split()
     assert "passed  make test-upgrade" in done.stdout
