@@ -326,3 +326,22 @@ def test_a_killed_process_counts_until_its_last_thread_is_gone(tmp_path: Path) -
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     process.wait()
     process.stdout.close()
+
+
+def test_only_a_node_that_responds_gets_minutes_for_its_digest(tmp_path, monkeypatch):
+    layout = create_cluster(tmp_path / "cluster", node_count=3, now_ns=time.time_ns())
+    silent, waited_s = layout.nodes[0].client, []
+
+    def ask_status(_, address, *, with_digest=False, timeout_s):
+        if address == silent:
+            waited_s.append(timeout_s)
+            return None
+        if with_digest:
+            return "digest" if timeout_s > 300 else None
+        return "status"
+
+    monkeypatch.setattr(manage, "ask_status", ask_status)
+    monkeypatch.setattr(manage, "process_of", lambda *_: psutil.Process())
+    states = node_states(layout, with_digest=True, timeout_s=manage.DIGEST_TIMEOUT_S)
+    assert [each.status for each in states] == [None, "digest", "digest"]
+    assert sum(waited_s) <= 30

@@ -1,6 +1,7 @@
 //! A snapshot restores the kernel exactly, and invalid snapshots are rejected.
 
-use tallystick_core::format::{sha256, Code};
+use tallystick_core::format::rows::AccountRow;
+use tallystick_core::format::{account_flag, sha256, Code};
 use tallystick_core::kernel::{checkpoint_info, Kernel};
 
 use crate::ledger::*;
@@ -131,4 +132,21 @@ fn mutated_snapshot_with_valid_hash_never_panics_or_breaks_invariants() {
     }
     assert!(refused > accepted, "{refused} refused, {accepted} accepted");
     assert!(accepted > 0, "bytes that no rule binds may have any value");
+}
+
+#[test]
+fn closed_account_with_overflowing_debits_is_rejected() {
+    let ledger = Ledger::new();
+    let mut bytes = ledger.kernel.checkpoint(1);
+    let ids = [ledger.alice.account, ledger.alice.principal, ledger.usd].concat();
+    let at = bytes.windows(ids.len()).position(|x| x == ids).unwrap();
+    let stored = &mut bytes[at..at + AccountRow::BYTES];
+    let damaged = AccountRow {
+        flags: account_flag::CLOSED,
+        debits_posted: u128::MAX,
+        debits_pending: 1,
+        ..AccountRow::decode(stored).unwrap()
+    };
+    stored.copy_from_slice(&damaged.encode());
+    assert!(Kernel::restore(ledger.genesis.clone(), &rehash(bytes)).is_err());
 }
