@@ -22,6 +22,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from statistics import median
+from zoneinfo import ZoneInfo
 
 import httpx
 import uvloop
@@ -130,7 +131,8 @@ class Hub:
                 time.sleep(0.1)  # the last synthetic charge must be later than that record
                 projection.add(account, self.lab.principal, self.unit)
                 full.add(account, self.lab.principal, self.unit)
-                for page in pages(account, count, tags, models, used, turn=turn, turns=len(LABS)):
+                timing = {"turn": turn, "turns": len(LABS), "zone": ZoneInfo(ZONE)}
+                for page in pages(account, count, tags, models, used, **timing):
                     began = time.process_time()
                     projection.book(account, page, 0)
                     projection.trim(account)

@@ -1,9 +1,11 @@
 """Shrinks a node's caches and buffers, so that they are full in a young ledger too."""
 
 import sqlite3
+from functools import partialmethod
 
 from rocksdict import BlockBasedOptions, Cache
 
+from tallystick_node.reading.block_cache import BlockCache
 from tallystick_node.storage import database
 
 _BYTES = 256 * 1_024
@@ -27,3 +29,4 @@ def _connect_with_short_wal(*arguments, **options):
 
 def apply() -> None:
     database._table_options, sqlite3.connect = _small_table_options, _connect_with_short_wal
+    BlockCache.__init__ = partialmethod(BlockCache.__init__, max_bytes=_BYTES)

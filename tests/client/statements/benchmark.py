@@ -10,6 +10,7 @@ import resource
 import sys
 import time
 from dataclasses import replace
+from datetime import UTC
 from pathlib import Path
 from random import Random
 
@@ -29,7 +30,7 @@ PAGE_CHARGES = 500
 LARGE_SHARE = 0.3
 
 
-def pages(account, count, tags=TAGS, models=MODELS, used=None, *, turn=0, turns=1):
+def pages(account, count, tags=TAGS, models=MODELS, used=None, *, turn=0, turns=1, zone=UTC):
     """Yields pages of calls, from the start of the month until now. `tags` has the tag of each
     customer's API key. Accounts take `turns`, so that no two records have one sequence number.
 
@@ -39,7 +40,7 @@ def pages(account, count, tags=TAGS, models=MODELS, used=None, *, turn=0, turns=
     template.charge(1, CUSTOMERS[0], AMOUNT, MODELS[0], TAG, used)
     reserve, capture = template.entries
     end = time.time_ns()
-    start = month_of(end)[0]
+    start = max(month_of(end)[0], month_of(end, zone)[0])  # the month of reports in either zone
     for first in range(0, count, PAGE_CHARGES):
         page = []
         for number in range(first, min(first + PAGE_CHARGES, count)):
