@@ -92,25 +92,32 @@ async def test_truncated_or_split_stream_never_costs_more_than_the_full_response
     await place.market.client.names.ensure(
         [(NameKind.METER, "cache_read")], signer=place.market.payee
     )
-    current = []
+    current, has_sent = [], asyncio.Event()
 
     async def serve(request):
         if not request.path.endswith(current[-1].path):
             return web.Response(status=404)
+        if len(current) % 4 == 0:  # a slow start gets keep-alives before any output
+            await asyncio.sleep(3 * limits.KEEP_ALIVE_S)
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await response.prepare(request)
         await response.write(current[-1].stream)
+        has_sent.set()
         if current[-1].ending == "client leaves":
             await asyncio.Event().wait()
         return response
 
     async def cost(case, session):
         current.append(case)
-        before = place.earned
+        has_sent.clear()
+        before, keep_alive_count = place.earned, 0
         async with session.post(f"{gateway.url}/{case.path}", json=case.body) as response:
             async for line in response.content:
-                if case.ending == "client leaves" and (b"keep-alive" in line or b"ping" in line):
-                    break  # all that the server will send has arrived
+                if has_sent.is_set() and (b"keep-alive" in line or b"event: ping" in line):
+                    keep_alive_count += 1
+                # The first can overtake the server's output. By the second, all of it has arrived.
+                if case.ending == "client leaves" and keep_alive_count == 2:
+                    break
         await until(lambda: place.held == 0)
         return place.earned - before
 
