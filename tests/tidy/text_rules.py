@@ -69,7 +69,7 @@ _MAY_USE_ANY_PHRASE: Final = (
     "tests/vectors/*",
 )
 _PHRASE: Final = re.compile(
-    r"(?=[a-z}])"  # skips indentation without trying each phrase
+    r"(?=\S)"  # skips indentation without trying each phrase
     r"(?:(?<![\w`*./-])|(?=\}))"
     rf"(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
     re.IGNORECASE | re.MULTILINE,
