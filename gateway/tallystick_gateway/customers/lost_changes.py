@@ -17,9 +17,9 @@ FOUND_ONCE: Final = {ProblemKind.UNSIGNED, ProblemKind.UNCERTAIN, ProblemKind.RE
 _SET_AGAIN: Final = "Its owner must set {what} again: {budget}."
 _ADD_AGAIN: Final = (
     "The SPEND key or the mandate of {name} is lost or revoked.{last_known} Revoke that API key, "
-    "and add it again with its budget if it is still needed. For a main key, do that with "
-    "`tallystick gateway customer replace-key {team}`. If the account is lost too, add a new "
-    "customer."
+    "and add it again with its budget if it is still needed. Once a main key is revoked, its "
+    "owner adds it with `tallystick gateway customer replace-key {team}`. If the account is lost "
+    "too, add a new customer."
 )
 _ADVICE: Final = {
     ProblemKind.UNSIGNED: _SET_AGAIN,

@@ -318,7 +318,7 @@ class World:
         if name and self.keys.get(name).revoked_at:
             return
         if "Revoke that API key, and add it again" in text:
-            assert f"replace-key {team}" in text
+            assert re.search(f"Once a main key is revoked, .* replace-key {team}`", text)
             await self.revoke(name)
             try:
                 await self._add(name, {}) if name != team else await self._new_main_key(team)
