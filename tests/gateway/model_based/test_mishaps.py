@@ -1,6 +1,7 @@
 """Whatever is killed or restored, and in whatever order, budgets hold: see `mishaps.py`."""
 
 from math import inf
+from unittest.mock import AsyncMock
 
 import pytest
 import pytest_asyncio
@@ -9,13 +10,14 @@ from tests.gateway.model_based.mishaps import UNMANAGED, World
 
 from tallystick import AsyncClient, Scope
 from tallystick_gateway import limits, revocations
-from tallystick_gateway.customers import custody, enrolment
+from tallystick_gateway.customers import custody, enrolment, ledger_reads
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.store import audit_log
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
 MANAGED = "acme"
+REPLACEMENT = ("revoke", "own.bot"), ("add_again", "own.bot")
 
 
 @pytest.fixture
@@ -264,6 +266,66 @@ async def test_a_killed_repair_never_revives_a_key_before_its_budget(world, name
         await world.attempt("restore_ledger")
         await world.attempt("start", kill_after=step)
     await repair(world)
+
+
+async def lose_a_key_under_an_anchor(world: World, budget: int) -> None:
+    """The ledger returns to the previous key of own.bot, which has spent 25 of 50."""
+    await run(world, *REPLACEMENT, "back_up_ledger", *REPLACEMENT)
+    await run(world, ("set_budget", "own.bot", budget), "restore_ledger")
+
+
+@pytest.mark.parametrize("cure", ["advice", "budget"])
+async def test_a_key_is_not_revived_under_a_budget_that_it_cannot_lower(world, cure):
+    await lose_a_key_under_an_anchor(world, 30)
+    for step in range(6):
+        await world.attempt("start", kill_after=step)
+    await run(world, "start", "back_up_ledger", "restore_ledger", "start")
+    assert not world._limits("own.bot")
+    await (repair(world) if cure == "advice" else world.set_budget("own.bot", 30))
+    limit = world._limits("own.bot")[0]
+    assert (limit.amount, limit.used) == (30, 25)
+
+
+@pytest.mark.parametrize("budget", [50, 70])
+async def test_a_key_under_an_anchor_is_revived_if_no_lower_budget_is_lost(world, budget):
+    await lose_a_key_under_an_anchor(world, budget)
+    await world.start()
+    assert world._limits("own.bot")[0].amount == 50
+
+
+async def test_an_anchor_counts_also_if_the_node_reveals_no_chain(world, monkeypatch):
+    await lose_a_key_under_an_anchor(world, 30)
+    monkeypatch.setattr(ledger_reads, "delegation_chain", AsyncMock(return_value=()))
+    await world.start()
+    assert not world._limits("own.bot")
+
+
+@pytest.mark.parametrize("step", range(2, 5))
+async def test_a_killed_request_revives_no_key_before_its_anchors_budget(world, step):
+    await lose_a_key_under_an_anchor(world, 30)
+    await world.attempt("set_budget", "own.bot", 20, kill_after=step)
+    assert world._in_force().get("own.bot", 0) <= 30
+    await repair(world)
+
+
+async def test_a_pending_budget_on_an_anchor_applies_when_the_lost_member_returns(world):
+    await run(world, *REPLACEMENT, "back_up_ledger", *REPLACEMENT, ("set_budget", "own.bot", 30))
+    await world.attempt("set_budget", "own.bot", 20, kill_after=2)
+    await run(world, "restore_ledger")
+    await repair(world)
+    assert world._limits("own.bot")[0].amount == 20
+
+
+async def test_what_a_key_under_an_anchor_cannot_lower_is_listed(world):
+    await run(world, *REPLACEMENT, "back_up_ledger", *REPLACEMENT, "back_up_ledger")
+    await run(world, ("set_budget", "own.bot", 30), ("set_limit", UNMANAGED, 40))
+    await run(world, "restore_ledger", "start")
+    world.authorized["own.bot"] = 50  # the listed budget waits for the owner
+    await run(world, ("restore_ledger", 1), "start")
+    assert {text for _, text in world._new_alerts()} == {
+        "Its owner must set its limit again: total 0.04.",
+        "Its owner must set the budget of own.bot again: total 0.03.",
+    }
 
 
 async def test_a_killed_change_does_not_hide_a_revoked_spend_key(world):

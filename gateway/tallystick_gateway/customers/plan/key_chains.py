@@ -77,10 +77,16 @@ def anchor_of(member: Member, ledger: LedgerRows) -> str:
     return ledger.active_successor(member.first_key)
 
 
+def is_anchored(member: Member, ledger: LedgerRows) -> bool:
+    """Whether a member's active key is delegated under the key that has its budget."""
+    if chain := ledger.chains.get(member.id):
+        return member.first_key in chain[1:]
+    return ledger.is_active(member.anchor_key)  # a node of an earlier release reveals no chain
+
+
 def has_revoked_anchor(member: Member, ledger: LedgerRows) -> bool:
     """Whether a member's key is delegated under an anchor that has ended, and so cannot pay."""
-    is_anchored = member.first_key in ledger.chains.get(member.id, ())[1:]
-    return is_anchored and not anchor_of(member, ledger)
+    return is_anchored(member, ledger) and not anchor_of(member, ledger)
 
 
 def needs_anchor(member: Member, team_key: str, ledger: LedgerRows, means: Means) -> bool:

@@ -5,6 +5,7 @@ The first row that applies gives the state. ADR 0033 defines the terms, and has 
 | on the ledger   | condition                                                  | state      |
 |-----------------|------------------------------------------------------------|------------|
 | an active key   | its anchor is revoked, and the plan can restart the member | UNANCHORED |
+|                 | unmanaged and replaced; its anchor has lost a lower budget | SUPERSEDED |
 |                 | it is not due for retirement                               | LIVE       |
 |                 | the team is unmanaged, and the member is inactive          | ENDING     |
 |                 | otherwise                                                  | RETIRING   |
@@ -21,7 +22,7 @@ Two marks make a key due for retirement. `is_retiring` is a request, which the n
 from enum import Enum, auto
 
 from tallystick import SigningKey
-from tallystick_gateway.customers.plan import key_chains
+from tallystick_gateway.customers.plan import key_chains, periods
 from tallystick_gateway.customers.plan.builder import PlanBuilder
 from tallystick_gateway.store.members import Member
 
@@ -36,6 +37,7 @@ class Standing(Enum):
 
 class KeyState(Enum):
     UNANCHORED = auto()
+    SUPERSEDED = auto()
     LIVE = auto()
     ENDING = auto()
     RETIRING = auto()
@@ -51,7 +53,7 @@ def classify(
 ) -> KeyState:
     """Returns the state of a member's key. `live` is its active key on the ledger, if any."""
     if live is not None:
-        return _classify_active_key(builder, member, standing)
+        return _classify_active_key(builder, member, standing, live)
     if standing is Standing.JOINING:
         return KeyState.NEEDED
     if standing is Standing.INACTIVE:
@@ -63,13 +65,30 @@ def classify(
     return KeyState.LOST
 
 
-def _classify_active_key(builder: PlanBuilder, member: Member, standing: Standing) -> KeyState:
+def _classify_active_key(
+    builder: PlanBuilder, member: Member, standing: Standing, live: SigningKey
+) -> KeyState:
     is_managed, is_inactive = builder.team.is_managed, standing is Standing.INACTIVE
     can_restart = is_managed and builder.owner is not None and not is_inactive
     if can_restart and key_chains.has_revoked_anchor(member, builder.ledger):
         return KeyState.UNANCHORED
+    is_replaced = standing is Standing.ACTIVE and member.seed != live.seed
+    if is_replaced and not is_managed and _needs_owner_to_lower_budget(builder, member):
+        return KeyState.SUPERSEDED
     if not (member.is_retiring or member.wanted.is_retired):
         return KeyState.LIVE
     if is_inactive and not is_managed:
         return KeyState.ENDING
     return KeyState.RETIRING
+
+
+def _needs_owner_to_lower_budget(builder: PlanBuilder, member: Member) -> bool:
+    """Whether the ledger lacks a lower budget on an anchor, which the member's key cannot sign."""
+    if not key_chains.is_anchored(member, builder.ledger):
+        return False
+    rows = builder.ledger.limits.get(member.first_key, {})
+    settled = builder.settle(member.wanted, member.first_key, periods.Powers(can_set=False))
+    return any(
+        periods.is_wider_than(periods.amount_of(rows.get(period)), amount)
+        for period, amount in settled.unsigned.items()
+    )

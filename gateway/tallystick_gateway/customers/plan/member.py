@@ -154,6 +154,8 @@ class _WithActiveKey(_MemberPlan):
         member = replace(stored, is_retiring=False)
         if state is KeyState.UNANCHORED:
             return self._plan_unanchored(member)
+        if state is KeyState.SUPERSEDED:
+            return self._plan_superseded(member)
         plan_key = {
             KeyState.LIVE: self._plan_live,
             KeyState.RETIRING: self._plan_retiring,
@@ -172,6 +174,16 @@ class _WithActiveKey(_MemberPlan):
         self.builder.owner_records.append(revocation)
         self.builder.report(ProblemKind.RESTARTED, member.id)
         return self.register(member.with_next_key(self.means.new_key(member.id)), owner, anchor="")
+
+    def _plan_superseded(self, member: Member) -> Member:
+        """Ends the old key, because a rotation would let the member pay under too wide a budget.
+
+        The anchor keeps what the member has spent, and the row's newest key counts as lost.
+        """
+        if not self.is_refused:
+            step = key_chains.retirement(member, self.live, None, self.ledger)
+            self.builder.result.steps.append(step)
+        return _WithoutActiveKey(self.builder, member, self.standing).plan(member, KeyState.LOST)
 
     def _plan_live(self, member: Member) -> Member:
         """Sends the rotations that the row has and the ledger lacks."""
@@ -303,7 +315,7 @@ class _WithoutActiveKey(_MemberPlan):
         self._report(ProblemKind.STOPPED if self.is_managed else ProblemKind.PAYER_LOST, member)
         if self.has_request:
             return self._plan_only_budget(member)
-        return _unregistered(member)
+        return _unregistered(member.with_wanted(periods.postponed(member.wanted)))
 
     def _knows_budget(self, member: Member) -> bool:
         return self.has_request or self.restores.is_current(member.wanted)

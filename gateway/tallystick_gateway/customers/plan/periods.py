@@ -207,6 +207,16 @@ def unsent(wanted: Wanted) -> Budget:
     return {period: last.amount for period, last in latest.items() if last.cursor == PENDING}
 
 
+def postponed(wanted: Wanted) -> Wanted:
+    """Marks pending changes as discarded by a restore, so that this plan does not confirm them."""
+
+    def mark(change: Change) -> Change:
+        return change._replace(cursor=Cursor.at(LATEST)) if change.cursor == PENDING else change
+
+    marked = {period: tuple(map(mark, changes)) for period, changes in wanted.periods.items()}
+    return replace(wanted, periods=marked)
+
+
 def amount_of(row: LimitRow | None) -> int | None:
     return row.amount if row and row.amount < UNLIMITED else None
 
