@@ -57,6 +57,8 @@ from tallystick_gateway.store.members import Member
 from tallystick_gateway.store.wanted import LATEST, Wanted
 
 _REPAIR: Final = Request()
+# A plan may end the last key with which a later plan could read the team's keys.
+_LOST_KEYS: Final = {ProblemKind.PAYER_LOST, ProblemKind.TEAM_KEY_LOST, ProblemKind.TAKEOVER_LOST}
 _Row = TypeVar("_Row", Customer, Member)
 
 
@@ -286,7 +288,7 @@ class Reconciler:
         """
         with self.database.change(is_bulk=True) as change:
             self._save(change, old, team, rows)
-            self._report_early(new, lost_changes.FOUND_ONCE | {ProblemKind.PAYER_LOST}, restores)
+            self._report_early(new, lost_changes.FOUND_ONCE | _LOST_KEYS, restores)
         left = [each for each in new.problems if each.kind not in lost_changes.FOUND_ONCE]
         return replace(new, problems=left)
 

@@ -8,12 +8,12 @@ import pytest_asyncio
 from tests.gateway.model_based import fake_restores
 from tests.gateway.model_based.mishaps import UNMANAGED, World
 
-from tallystick import AsyncClient, Scope
+from tallystick import AsyncClient, PublicKey, Scope
 from tallystick_gateway import limits, revocations
 from tallystick_gateway.customers import custody, enrolment, ledger_reads
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import Rejected
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, customers, members
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
 MANAGED = "acme"
@@ -303,9 +303,34 @@ async def test_an_anchor_counts_also_if_the_node_reveals_no_chain(world, monkeyp
 @pytest.mark.parametrize("step", range(2, 5))
 async def test_a_killed_request_revives_no_key_before_its_anchors_budget(world, step):
     await lose_a_key_under_an_anchor(world, 30)
+    client, owner = world.replicas[0].client, world._owner
+    before = await client.keys(signer=owner)
     await world.attempt("set_budget", "own.bot", 20, kill_after=step)
+    assert world._limits("own.bot") or await client.keys(signer=owner) == before, "it is atomic"
     assert world._in_force().get("own.bot", 0) <= 30
     await repair(world)
+
+
+async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world):
+    await lose_a_key_under_an_anchor(world, 30)
+    client, owner = world.replicas[0].client, world._owner
+    (member,) = members.select(world.keys.database, id=world.keys.get("own.bot").member_id)
+    await client.keys.revoke(PublicKey(bytes.fromhex(member.anchor_key)), signer=owner)
+    before = await client.keys(signer=owner)
+    await world.set_limit(UNMANAGED, 400)
+    assert await client.keys(signer=owner) == before
+
+
+async def test_a_repair_that_ends_the_last_key_under_an_anchor_lists_a_lost_team_key(world):
+    await run(world, ("revoke", UNMANAGED))
+    await lose_a_key_under_an_anchor(world, 30)
+    team = await world.replicas[0].customer(UNMANAGED)
+    with world.keys.database.change() as change:
+        customers.save(world.keys.database, change, team, "", team_key="ab" * 32)
+    async with world.replicas[0].reconciler(team, needs_owner=False) as reconciler:
+        await reconciler.apply(members.select(world.keys.database, account=team.account))
+    await world.start()  # the first repair has died before its commit
+    assert sum("limit" in text for _, text in world._new_alerts()) == 1
 
 
 async def test_a_pending_budget_on_an_anchor_applies_when_the_lost_member_returns(world):

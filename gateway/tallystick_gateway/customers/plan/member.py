@@ -180,7 +180,10 @@ class _WithActiveKey(_MemberPlan):
 
         The anchor keeps what the member has spent, and the row's newest key counts as lost.
         """
-        if not self.is_refused:
+        if owner := self.builder.owner:
+            revocation = key_records.revoke_key(self.live.public_key, owner.principal)
+            self.builder.owner_records.append(revocation)
+        elif not self.is_refused:
             step = key_chains.retirement(member, self.live, None, self.ledger)
             self.builder.result.steps.append(step)
         return _WithoutActiveKey(self.builder, member, self.standing).plan(member, KeyState.LOST)

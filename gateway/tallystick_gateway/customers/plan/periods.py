@@ -208,7 +208,7 @@ def unsent(wanted: Wanted) -> Budget:
 
 
 def postponed(wanted: Wanted) -> Wanted:
-    """Marks pending changes as discarded by a restore, so that this plan does not confirm them."""
+    """Gives pending changes a position that any restore discards, since the plan sends none."""
 
     def mark(change: Change) -> Change:
         return change._replace(cursor=Cursor.at(LATEST)) if change.cursor == PENDING else change
