@@ -1,5 +1,6 @@
 """Whatever is killed or restored, and in whatever order, budgets hold: see `mishaps.py`."""
 
+from dataclasses import replace
 from math import inf
 from unittest.mock import AsyncMock
 
@@ -321,16 +322,22 @@ async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world
     assert await client.keys(signer=owner) == before
 
 
-async def test_a_repair_that_ends_the_last_key_under_an_anchor_lists_a_lost_team_key(world):
+@pytest.mark.parametrize("lost", ["limit", "takeover"])
+async def test_a_repair_that_ends_the_last_key_under_an_anchor_lists_a_lost_team_key(world, lost):
     await run(world, ("revoke", UNMANAGED))
     await lose_a_key_under_an_anchor(world, 30)
     team = await world.replicas[0].customer(UNMANAGED)
+    unknown_key = "ab" * 32
+    values = {
+        "limit": {"team_key": unknown_key},
+        "takeover": {"wanted_json": replace(team.wanted, owner_key=unknown_key).encode()},
+    }[lost]
     with world.keys.database.change() as change:
-        customers.save(world.keys.database, change, team, "", team_key="ab" * 32)
+        customers.save(world.keys.database, change, team, "", **values)
     async with world.replicas[0].reconciler(team, needs_owner=False) as reconciler:
         await reconciler.apply(members.select(world.keys.database, account=team.account))
     await world.start()  # the first repair has died before its commit
-    assert sum("limit" in text for _, text in world._new_alerts()) == 1
+    assert sum(lost in text for _, text in world._new_alerts()) == 1
 
 
 async def test_a_pending_budget_on_an_anchor_applies_when_the_lost_member_returns(world):
