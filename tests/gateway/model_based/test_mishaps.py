@@ -312,14 +312,31 @@ async def test_a_killed_request_revives_no_key_before_its_anchors_budget(world, 
     await repair(world)
 
 
-async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world):
-    await lose_a_key_under_an_anchor(world, 30)
-    client, owner = world.replicas[0].client, world._owner
+async def revoke_the_anchor(world: World) -> None:
     (member,) = members.select(world.keys.database, id=world.keys.get("own.bot").member_id)
-    await client.keys.revoke(PublicKey(bytes.fromhex(member.anchor_key)), signer=owner)
+    anchor = PublicKey(bytes.fromhex(member.anchor_key))
+    await world.replicas[0].client.keys.revoke(anchor, signer=world._owner)
+
+
+@pytest.mark.parametrize("earlier", [(), ("start",)])
+async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world, earlier):
+    await lose_a_key_under_an_anchor(world, 30)
+    await run(world, *earlier)
+    await revoke_the_anchor(world)
+    client, owner = world.replicas[0].client, world._owner
     before = await client.keys(signer=owner)
-    await world.set_limit(UNMANAGED, 400)
-    assert await client.keys(signer=owner) == before
+    for limit in (400, 300):
+        await world.set_limit(UNMANAGED, limit)
+    assert len(await client.keys(signer=owner)) == len(before)
+    assert any("own.bot is lost or revoked" in text for _, text in world._new_alerts())
+
+
+@pytest.mark.parametrize("operation", ["start", ("set_limit", UNMANAGED, 400)])
+async def test_a_superseded_key_stays_unused_if_its_anchors_revocation_is_lost(world, operation):
+    await lose_a_key_under_an_anchor(world, 30)
+    await revoke_the_anchor(world)
+    await run(world, operation, "restore_ledger", "start")
+    assert not world._limits("own.bot")
 
 
 @pytest.mark.parametrize("lost", ["limit", "takeover"])

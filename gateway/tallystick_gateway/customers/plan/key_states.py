@@ -86,8 +86,6 @@ def _needs_owner_to_lower_budget(builder: PlanBuilder, member: Member) -> bool:
     """Whether the ledger lacks a lower budget on an anchor, which the member's key cannot sign."""
     if not key_chains.is_anchored(member, builder.ledger):
         return False
-    if key_chains.has_revoked_anchor(member, builder.ledger):  # the owner has stopped the member
-        return False
     rows = builder.ledger.limits.get(member.first_key, {})
     settled = builder.settle(member.wanted, member.first_key, periods.Powers(can_set=False))
     return any(

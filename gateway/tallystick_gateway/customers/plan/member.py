@@ -170,8 +170,7 @@ class _WithActiveKey(_MemberPlan):
     def _plan_unanchored(self, member: Member) -> Member:
         """Replaces a key that cannot pay. What the member has spent no longer counts."""
         owner = cast("Signer", self.builder.owner)  # this state requires one
-        revocation = key_records.revoke_key(self.live.public_key, owner.principal)
-        self.builder.owner_records.append(revocation)
+        self._revoke_live_key(owner)
         self.builder.report(ProblemKind.RESTARTED, member.id)
         return self.register(member.with_next_key(self.means.new_key(member.id)), owner, anchor="")
 
@@ -181,8 +180,7 @@ class _WithActiveKey(_MemberPlan):
         The anchor keeps what the member has spent, and the row's newest key counts as lost.
         """
         if owner := self.builder.owner:
-            revocation = key_records.revoke_key(self.live.public_key, owner.principal)
-            self.builder.owner_records.append(revocation)
+            self._revoke_live_key(owner)
         elif not self.is_refused:
             step = key_chains.retirement(member, self.live, None, self.ledger)
             self.builder.result.steps.append(step)
@@ -234,6 +232,10 @@ class _WithActiveKey(_MemberPlan):
         if is_rotated or not self.restores.is_confirmed(wanted):
             wanted = replace(wanted, cursor=PENDING)
         return member.with_wanted(wanted)
+
+    def _revoke_live_key(self, owner: Signer) -> None:
+        revocation = key_records.revoke_key(self.live.public_key, owner.principal)
+        self.builder.owner_records.append(revocation)
 
     def _spender(self, member: Member) -> Signer | None:
         """Returns the member's key if it may lower the budget, which it cannot on an anchor."""
@@ -313,7 +315,8 @@ class _WithoutActiveKey(_MemberPlan):
 
         `_skip_retiring_key` has already replaced a managed member's key that was to be retired.
         """
-        if self.builder.owner and self.means.reuses_keys and self._knows_budget(member):
+        may_register = self._knows_budget(member) and not self._is_stopped_by_owner(member)
+        if self.builder.owner and self.means.reuses_keys and may_register:
             return self._register_again(member, self.builder.owner)
         self._report(ProblemKind.STOPPED if self.is_managed else ProblemKind.PAYER_LOST, member)
         if self.has_request:
@@ -322,6 +325,14 @@ class _WithoutActiveKey(_MemberPlan):
 
     def _knows_budget(self, member: Member) -> bool:
         return self.has_request or self.restores.is_current(member.wanted)
+
+    def _is_stopped_by_owner(self, member: Member) -> bool:
+        """Whether an unmanaged member's anchor has ended. A new key would reset its spending."""
+        if self.is_managed or key_chains.anchor_of(member, self.ledger):
+            return False
+        if key_chains.is_anchored(member, self.ledger):
+            return True
+        return self.ledger.is_revoked(member.anchor_key)  # without an active key, there is no chain
 
     def _register_again(self, member: Member, owner: Signer) -> Member:
         anchor = key_chains.anchor_of(member, self.ledger)
