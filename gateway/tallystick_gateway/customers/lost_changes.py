@@ -17,9 +17,10 @@ FOUND_ONCE: Final = {ProblemKind.UNSIGNED, ProblemKind.UNCERTAIN, ProblemKind.RE
 _SET_AGAIN: Final = "Its owner must set {what} again: {budget}."
 _ADD_AGAIN: Final = (
     "The SPEND key or the mandate of {name} is lost or revoked.{last_known} Revoke that API key, "
-    "and add it again with its budget if it is still needed. Once a main key is revoked, its "
-    "owner adds it with `tallystick gateway customer replace-key {team}`. If the account is lost "
-    "too, add a new customer."
+    "and add it again with its budget if it is still needed. Its budget may then no longer count "
+    "what {name} has spent. Once a main key is revoked, its owner adds it with `tallystick gateway "
+    "customer replace-key {team}`, and passes the OWNER key with -k. If the account is lost too, "
+    "add a new customer."
 )
 _ADVICE: Final = {
     ProblemKind.UNSIGNED: _SET_AGAIN,

@@ -194,7 +194,7 @@ class Reconciler:
         rows = [await self._converted(x, ledger.limits.get(x.first_key), restores) for x in scope]
         new = await to_thread(self._make_plan, team, rows, ledger, restores, means, request)
         for problem in new.problems:
-            _require_possible(problem, request)
+            _require_possible(problem, request, new)
         if new.problems or new.repeated or means.refused:
             await self._read_amounts()
         return new, restores
@@ -355,7 +355,14 @@ def _has_same_keys(team: Customer, other: Customer) -> bool:
     return (team.team_key, team.wanted_json) == (other.team_key, other.wanted_json)
 
 
-def _require_possible(problem: Problem, request: Request) -> None:
+def _require_possible(problem: Problem, request: Request, new: Plan) -> None:
+    if problem.kind is ProblemKind.BLOCKED:
+        raise Rejected(
+            "This member's SPEND key cannot pay, because a key above it is revoked. Its owner must "
+            "run `tallystick key revoke %(key)s`, and add it again with its budget. It then starts "
+            "with nothing spent, and without the limits of the keys above, except the team's.",
+            key=next(each.spend_key for each in new.members if each.id == problem.subject),
+        )
     if problem.kind is ProblemKind.NO_KEY:
         raise Rejected("The ledger no longer has this member's key. Remove it, and add it again.")
     if problem.kind is ProblemKind.STOPPED and problem.subject in request.joining:

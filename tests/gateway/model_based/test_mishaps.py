@@ -1,5 +1,6 @@
 """Whatever is killed or restored, and in whatever order, budgets hold: see `mishaps.py`."""
 
+import re
 from dataclasses import replace
 from math import inf
 from unittest.mock import AsyncMock
@@ -318,6 +319,16 @@ async def revoke_the_anchor(world: World) -> None:
     await world.replicas[0].client.keys.revoke(anchor, signer=world._owner)
 
 
+async def replace_a_blocked_key(world: World) -> None:
+    """Tries to add own.bot again, and follows the advice in the refusal."""
+    await world.revoke("own.bot")
+    with pytest.raises(Rejected, match="limits of the keys above") as refusal:
+        await world.add_again("own.bot")
+    (key,) = re.findall(r"`tallystick key revoke (\w+)`", refusal.value.message)
+    await world.replicas[0].client.keys.revoke(PublicKey(bytes.fromhex(key)), signer=world._owner)
+    await world.add_member(UNMANAGED, world.authorized["own.bot"], "own.bot")
+
+
 @pytest.mark.parametrize("earlier", [(), ("start",)])
 async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world, earlier):
     await lose_a_key_under_an_anchor(world, 30)
@@ -336,6 +347,42 @@ async def test_a_superseded_key_stays_unused_if_its_anchors_revocation_is_lost(w
     await lose_a_key_under_an_anchor(world, 30)
     await revoke_the_anchor(world)
     await run(world, operation, "restore_ledger", "start")
+    assert not world._limits("own.bot")
+
+
+@pytest.mark.parametrize("budget", [30, 50])
+@pytest.mark.parametrize("operation", ["start", ("set_limit", UNMANAGED, 400)])
+async def test_the_advice_for_a_key_under_a_revoked_anchor_works(world, operation, budget):
+    await lose_a_key_under_an_anchor(world, budget)
+    await revoke_the_anchor(world)
+    await run(world, operation)
+    ((_, advice),) = world._new_alerts()
+    assert "add it again" in advice
+    assert "no longer count what own.bot has spent" in advice
+    await (replace_a_blocked_key(world) if operation == "start" else run(world, *REPLACEMENT))
+    await world.spend("own.bot")
+    limit = world._limits("own.bot")[0]
+    assert (limit.amount, limit.used) == (budget, budget // 2)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_the_owner_can_add_a_member_again_after_revoking_its_anchor(world, is_lost):
+    await run(world, *REPLACEMENT)
+    await revoke_the_anchor(world)
+    await world.back_up_ledger()
+    await replace_a_blocked_key(world)
+    if is_lost:
+        await run(world, "restore_ledger", "start")
+        await replace_a_blocked_key(world)
+    await world.spend("own.bot")
+    limit = world._limits("own.bot")[0]
+    assert (limit.amount, limit.used) == (50, 25)
+
+
+async def test_a_replaced_key_under_a_revoked_anchor_outlives_no_later_budget(world):
+    await lose_a_key_under_an_anchor(world, 50)
+    await revoke_the_anchor(world)
+    await run(world, "start", ("set_budget", "own.bot", 30), "restore_ledger", "start")
     assert not world._limits("own.bot")
 
 

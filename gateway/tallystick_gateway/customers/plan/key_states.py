@@ -5,7 +5,8 @@ The first row that applies gives the state. ADR 0033 defines the terms, and has 
 | on the ledger   | condition                                                  | state      |
 |-----------------|------------------------------------------------------------|------------|
 | an active key   | its anchor is revoked, and the plan can restart the member | UNANCHORED |
-|                 | unmanaged and replaced; its anchor has lost a lower budget | SUPERSEDED |
+|                 | unmanaged and joining; a key above it is revoked           | BLOCKED    |
+|                 | unmanaged and replaced; revoked anchor or too wide a limit | SUPERSEDED |
 |                 | it is not due for retirement                               | LIVE       |
 |                 | the team is unmanaged, and the member is inactive          | ENDING     |
 |                 | otherwise                                                  | RETIRING   |
@@ -37,6 +38,7 @@ class Standing(Enum):
 
 class KeyState(Enum):
     UNANCHORED = auto()
+    BLOCKED = auto()
     SUPERSEDED = auto()
     LIVE = auto()
     ENDING = auto()
@@ -72,8 +74,10 @@ def _classify_active_key(
     can_restart = is_managed and builder.owner is not None and not is_inactive
     if can_restart and key_chains.has_revoked_anchor(member, builder.ledger):
         return KeyState.UNANCHORED
+    if standing is Standing.JOINING and not is_managed and _is_under_revoked_key(builder, member):
+        return KeyState.BLOCKED
     is_replaced = standing is Standing.ACTIVE and member.seed != live.seed
-    if is_replaced and not is_managed and _needs_owner_to_lower_budget(builder, member):
+    if is_replaced and not is_managed and _anchor_prevents_rotation(builder, member):
         return KeyState.SUPERSEDED
     if not (member.is_retiring or member.wanted.is_retired):
         return KeyState.LIVE
@@ -82,10 +86,26 @@ def _classify_active_key(
     return KeyState.RETIRING
 
 
-def _needs_owner_to_lower_budget(builder: PlanBuilder, member: Member) -> bool:
-    """Whether the ledger lacks a lower budget on an anchor, which the member's key cannot sign."""
+def _is_under_revoked_key(builder: PlanBuilder, member: Member) -> bool:
+    """A key other than the anchor counts only after a refusal, since its successor may be hidden
+    by an eviction.
+    """
+    ledger = builder.ledger
+    if key_chains.has_revoked_anchor(member, ledger):
+        return True
+    parents = ledger.chains.get(member.id, ())[1:]
+    return member.id in builder.means.refused and not all(map(ledger.active_successor, parents))
+
+
+def _anchor_prevents_rotation(builder: PlanBuilder, member: Member) -> bool:
+    """Whether the anchor is revoked, or lacks a lower budget that the member's key cannot sign.
+
+    The OWNER key makes no difference: its limit and the member's rotation would not be atomic.
+    """
     if not key_chains.is_anchored(member, builder.ledger):
         return False
+    if key_chains.has_revoked_anchor(member, builder.ledger):
+        return True
     rows = builder.ledger.limits.get(member.first_key, {})
     settled = builder.settle(member.wanted, member.first_key, periods.Powers(can_set=False))
     return any(

@@ -154,6 +154,8 @@ class _WithActiveKey(_MemberPlan):
         member = replace(stored, is_retiring=False)
         if state is KeyState.UNANCHORED:
             return self._plan_unanchored(member)
+        if state is KeyState.BLOCKED:
+            return self._plan_blocked(member)
         if state is KeyState.SUPERSEDED:
             return self._plan_superseded(member)
         plan_key = {
@@ -174,8 +176,13 @@ class _WithActiveKey(_MemberPlan):
         self.builder.report(ProblemKind.RESTARTED, member.id)
         return self.register(member.with_next_key(self.means.new_key(member.id)), owner, anchor="")
 
+    def _plan_blocked(self, member: Member) -> Member:
+        """Refuses the request. This key cannot pay, and a new one would escape its parents."""
+        self.builder.report(ProblemKind.BLOCKED, member.id)
+        return key_chains.without_rotations(member, self.live)
+
     def _plan_superseded(self, member: Member) -> Member:
-        """Ends the old key, because a rotation would let the member pay under too wide a budget.
+        """Ends the old key, whose rotation would be refused, or would revive too wide a budget.
 
         The anchor keeps what the member has spent, and the row's newest key counts as lost.
         """

@@ -21,6 +21,7 @@ class ProblemKind(Enum):
     RESTARTED = auto()  # the key that counted the member's spending is revoked
     NOT_RETIRED = auto()  # the ledger has refused the rotation of the member's key
     NO_KEY = auto()  # the request has a budget for a key that the ledger does not have
+    BLOCKED = auto()  # the request adds a member whose key is under a revoked key
     TEAM_KEY_LOST = auto()  # like UNSIGNED, but the key that had the limit is lost too
     TAKEOVER_LOST = auto()
 
