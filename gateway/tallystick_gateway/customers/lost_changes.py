@@ -62,11 +62,11 @@ def record(
     team = plan.team
     for subject, budget in plan.repeated.items():
         action = "customer.limited" if subject == TEAM else "key.budget_set"
-        if name := _name_of(database, team, subject):
+        if name := name_of(database, team, subject):
             details = budgets.describe(amounts, budget)
             audit_log.notify(database, action, name, "", **details, account=team.account)
     for problem in plan.problems:
-        if name := _name_of(database, team, problem.subject):
+        if name := name_of(database, team, problem.subject):
             once = None if problem.kind in FOUND_ONCE else restores
             report(database, team.name, team.account, _advice(problem, team, name, amounts), once)
     if refusal:
@@ -80,7 +80,7 @@ def report(database: Database, name: str, account: str, text: str, once: Restore
         _LOG.warning("%s needs attention. %s", name, text)
 
 
-def _name_of(database: Database, team: Customer, subject: str) -> str:
+def name_of(database: Database, team: Customer, subject: str) -> str:
     """Returns a team's name, or that of a member's best API key. It is empty without any."""
     if subject == TEAM:
         return team.name

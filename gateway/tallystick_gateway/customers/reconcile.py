@@ -194,7 +194,11 @@ class Reconciler:
         rows = [await self._converted(x, ledger.limits.get(x.first_key), restores) for x in scope]
         new = await to_thread(self._make_plan, team, rows, ledger, restores, means, request)
         for problem in new.problems:
-            _require_possible(problem, request, new)
+            if problem.kind is ProblemKind.BLOCKED:
+                (member,) = (each for each in new.members if each.id == problem.subject)
+                name = await to_thread(lost_changes.name_of, self.database, team, member.id)
+                raise _blocked_error(name or member.identity, member, ledger)
+            _require_possible(problem, request)
         if new.problems or new.repeated or means.refused:
             await self._read_amounts()
         return new, restores
@@ -355,14 +359,19 @@ def _has_same_keys(team: Customer, other: Customer) -> bool:
     return (team.team_key, team.wanted_json) == (other.team_key, other.wanted_json)
 
 
-def _require_possible(problem: Problem, request: Request, new: Plan) -> None:
-    if problem.kind is ProblemKind.BLOCKED:
-        raise Rejected(
-            "This member's SPEND key cannot pay, because a key above it is revoked. Its owner must "
-            "run `tallystick key revoke %(key)s`, and add it again with its budget. It then starts "
-            "with nothing spent, and without the limits of the keys above, except the team's.",
-            key=next(each.spend_key for each in new.members if each.id == problem.subject),
-        )
+def _blocked_error(name: str, member: Member, ledger: LedgerRows) -> Rejected:
+    """Names an active anchor too, since the next key would be registered under it."""
+    keys = filter(ledger.is_active, (member.spend_key, member.anchor_key))
+    return Rejected(
+        "The SPEND key of %(name)s cannot pay, because a key above it is revoked. Its owner must "
+        "run %(commands)s, and add it again with its budget. It then starts with nothing spent, "
+        "and without the limits of the keys above.",
+        name=name,
+        commands=", ".join(f"`tallystick key revoke {key}`" for key in keys),
+    )
+
+
+def _require_possible(problem: Problem, request: Request) -> None:
     if problem.kind is ProblemKind.NO_KEY:
         raise Rejected("The ledger no longer has this member's key. Remove it, and add it again.")
     if problem.kind is ProblemKind.STOPPED and problem.subject in request.joining:

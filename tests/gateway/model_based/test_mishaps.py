@@ -313,10 +313,13 @@ async def test_a_killed_request_revives_no_key_before_its_anchors_budget(world, 
     await repair(world)
 
 
+async def revoke_on_ledger(world: World, key: str) -> None:
+    await world.replicas[0].client.keys.revoke(PublicKey(bytes.fromhex(key)), signer=world._owner)
+
+
 async def revoke_the_anchor(world: World) -> None:
     (member,) = members.select(world.keys.database, id=world.keys.get("own.bot").member_id)
-    anchor = PublicKey(bytes.fromhex(member.anchor_key))
-    await world.replicas[0].client.keys.revoke(anchor, signer=world._owner)
+    await revoke_on_ledger(world, member.anchor_key)
 
 
 async def replace_a_blocked_key(world: World) -> None:
@@ -324,8 +327,9 @@ async def replace_a_blocked_key(world: World) -> None:
     await world.revoke("own.bot")
     with pytest.raises(Rejected, match="limits of the keys above") as refusal:
         await world.add_again("own.bot")
-    (key,) = re.findall(r"`tallystick key revoke (\w+)`", refusal.value.message)
-    await world.replicas[0].client.keys.revoke(PublicKey(bytes.fromhex(key)), signer=world._owner)
+    assert "own.bot" in refusal.value.message
+    for key in re.findall(r"`tallystick key revoke (\w+)`", refusal.value.message):
+        await revoke_on_ledger(world, key)
     await world.add_member(UNMANAGED, world.authorized["own.bot"], "own.bot")
 
 
@@ -377,6 +381,14 @@ async def test_the_owner_can_add_a_member_again_after_revoking_its_anchor(world,
     await world.spend("own.bot")
     limit = world._limits("own.bot")[0]
     assert (limit.amount, limit.used) == (50, 25)
+
+
+async def test_the_advice_for_an_anchor_under_a_revoked_key_works(world):
+    await run(world, *REPLACEMENT)
+    await revoke_on_ledger(world, (await world.replicas[0].customer(UNMANAGED)).team_key)
+    await replace_a_blocked_key(world)
+    await world.spend("own.bot")
+    assert world._limits("own.bot")[0].used == 25
 
 
 async def test_a_replaced_key_under_a_revoked_anchor_outlives_no_later_budget(world):

@@ -87,8 +87,8 @@ def _classify_active_key(
 
 
 def _is_under_revoked_key(builder: PlanBuilder, member: Member) -> bool:
-    """A key other than the anchor counts only after a refusal, since its successor may be hidden
-    by an eviction.
+    """A key other than the anchor counts only after a refusal, since an eviction or a rotation
+    with a grace period can hide its successor.
     """
     ledger = builder.ledger
     if key_chains.has_revoked_anchor(member, ledger):
