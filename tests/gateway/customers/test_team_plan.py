@@ -90,6 +90,15 @@ def test_an_unmanaged_member_leaves_and_returns_under_its_anchor():
     assert (lost.steps, problems(lost)) == ([], ["PAYER_LOST"])
 
 
+def test_a_revoked_anchor_stops_a_lost_key_until_it_is_evicted():
+    """A limit of ADR 0033. The member's budget and the team's limit still apply afterwards."""
+    member, means = ann(LOST, anchor_key=public(OTHER)), Means(bytes(32), Signer(OWNER, ID))
+    restores = Restores(5, {0: 100})
+    stopped = plan(UNMANAGED, [member], ledger(revoked=[OTHER]), restores, means, NO_REQUEST)
+    assert (stopped.steps, problems(stopped)) == ([], ["PAYER_LOST"])
+    assert_registered_with_budget(plan(UNMANAGED, [member], ledger(), restores, means, NO_REQUEST))
+
+
 def test_a_budget_for_an_evicted_key_is_refused():
     result = planned(ann(), ledger(), request=Request(budgets={"ann": {"total": 5}}))
     assert (result.steps, problems(result)) == ([], ["NO_KEY"])

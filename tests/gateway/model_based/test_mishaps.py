@@ -391,6 +391,16 @@ async def test_the_advice_for_an_anchor_under_a_revoked_key_works(world):
     assert world._limits("own.bot")[0].used == 25
 
 
+async def test_a_member_that_returns_under_a_revoked_key_gets_advice_the_second_time(world):
+    """A limit of ADR 0033."""
+    await world.revoke("own.bot")
+    await revoke_on_ledger(world, (await world.replicas[0].customer(UNMANAGED)).team_key)
+    await world.add_again("own.bot")
+    await replace_a_blocked_key(world)
+    await world.spend("own.bot")
+    assert world._limits("own.bot")[0].used == 25
+
+
 async def test_a_replaced_key_under_a_revoked_anchor_outlives_no_later_budget(world):
     await lose_a_key_under_an_anchor(world, 50)
     await revoke_the_anchor(world)
