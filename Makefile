@@ -451,5 +451,5 @@ constraints: build
 clean:
 	@rm -rf $(VENV) core/target core/python/tallystick_core/*.so build dist ./*.egg-info \
 		.mypy_cache .pytest_cache .ruff_cache .hypothesis
-	@find ledger client node gateway console bridge admin cluster loadtests proto tests core \
+	@find ledger client node cli apps cluster loadtests proto tests core \
 		-name __pycache__ -type d -prune -exec rm -rf {} +

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import tallystick
 from tallystick.async_client import AsyncClient
-from tallystick.cli.command_table import load, panels
+from tallystick_cli.command_table import load, panels
 
 _DOCS: Final = Path(__file__).resolve().parent
 _ROOT: Final = _DOCS.parent

@@ -5,7 +5,7 @@ reproduces on every machine. To search for new examples, run `pytest --hypothesi
 
 Tests run on xdist workers. Cluster tests wait for elections and must not disturb each other, so
 they are limited to two workers: one for the folders that kill nodes, and one for the rest.
-In the thorough suite, those folders get two workers and `tests/gateway` one of its own.
+In the thorough suite, those folders get two workers and `tests/apps/gateway` one of its own.
 Tests marked `patient` may run alongside them, since they kill no node. All other
 tests are distributed by module.
 
@@ -41,15 +41,15 @@ _ALL_SLOW: Final = re.compile(rf"^pytestmark = .*mark\.({'|'.join(_SLOW)})\b", r
 _DAY_S: Final = 86_400
 _MIDNIGHT_MARGIN_S: Final = 120
 _USES_DAYS: Final = (
-    "tests/gateway/",
-    "tests/console/",
+    "tests/apps/gateway/",
+    "tests/apps/console/",
     "tests/browser/",
     "tests/real/",
     "tests/client/statements/",
     "tests/cluster/test_guides.py",
     "tests/cluster/test_hub_guide.py",
 )
-_KILLS_NODES: Final = ("tests/admin/", "tests/cluster/", "tests/demo/", "tests/node/processes/")
+_KILLS_NODES: Final = ("tests/cli/admin/", "tests/cluster/", "tests/demo/", "tests/node/processes/")
 _LAST_MODULE: Final = pytest.StashKey[Path]()
 
 settings.register_profile(
@@ -102,7 +102,7 @@ class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no t
         if _place(module):
             return module
         is_thorough = self.config.option.markexpr == "thorough"
-        if is_thorough and module.startswith("tests/gateway/") and "/top_up/" not in module:
+        if is_thorough and module.startswith("tests/apps/gateway/") and "/top_up/" not in module:
             return "gateways"
         if not module.startswith(_KILLS_NODES):
             return "nodes are used"

@@ -75,7 +75,13 @@ def test_runbooks_of_released_alerts_exist(repository_root: Path) -> None:
 
 
 def test_pages_that_code_and_deployment_files_name_exist(repository_root: Path) -> None:
-    patterns = ("*/tallystick*/**/*.py", "console/**/*.html", "deploy/*.yaml", "deploy/systemd/*")
+    patterns = (
+        "*/tallystick*/**/*.py",
+        "apps/**/*.py",
+        "apps/**/*.html",
+        "deploy/*.yaml",
+        "deploy/systemd/*",
+    )
     paths = [path for pattern in patterns for path in repository_root.glob(pattern)]
     named = {each for path in paths for each in PAGE_IN_SOURCE.findall(path.read_text("utf-8"))}
     assert len(named) > 10

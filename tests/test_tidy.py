@@ -38,12 +38,12 @@ RULES: tuple[Rule, ...] = (
 )
 
 LEDGER = "ledger/tallystick_ledger/spec/transfer.py"
-GATEWAY = "gateway/tallystick_gateway/calls/relay.py"
-CONSOLE = "console/tallystick_console/web/app.py"
+GATEWAY = "apps/gateway/tallystick_gateway/calls/relay.py"
+CONSOLE = "apps/console/tallystick_console/web/app.py"
 NODE = "node/tallystick_node/storage/store.py"
 SHELL = "node/tallystick_node/consensus/raft_driver.py"
 SDK = "client/tallystick/client.py"
-COMMAND = "client/tallystick/cli/demo.py"
+COMMAND = "cli/tallystick_cli/demo.py"
 KERNEL = "core/src/kernel/rules/apply.rs"
 TEST = "tests/node/test_store.py"
 
@@ -75,7 +75,7 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.folder_layers, "client/tallystick/unlisted.py", "x = 1\n"),
     (python_rules.folder_layers, "node/tallystick_node/unlisted/__init__.py", "x = 1\n"),
     (python_rules.folder_layers, "node/tallystick_node/storage/unlisted/a.py", "x = 1\n"),
-    (python_rules.folder_layers, "bridge/tallystick_bridge/unlisted/a.py", "x = 1\n"),
+    (python_rules.folder_layers, "apps/bridge/tallystick_bridge/unlisted/a.py", "x = 1\n"),
     (python_rules.folder_layers, "node/tallystick_node/a.py", "import tallystick_node.epochs\n"),
     (python_rules.folder_layers, NODE, "from tallystick_node.backups import files\n"),
     (python_rules.layers, NODE, "def f() -> None:\n    from tallystick import Client\n"),
@@ -138,7 +138,7 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (text_rules.whitespace, NODE, "\tx = 1\n"),
     (text_rules.whitespace, NODE, "x = 1\r\n"),
     (python_rules.folder_layers, GATEWAY, "from tallystick_gateway.http import app\n"),
-    (python_rules.folder_layers, "gateway/tallystick_gateway/loose.py", "x = 1\n"),
+    (python_rules.folder_layers, "apps/gateway/tallystick_gateway/loose.py", "x = 1\n"),
     (python_rules.folder_layers, CONSOLE, "from tallystick_console.pages import keys\n"),
     (python_rules.sql_in_store, GATEWAY, "from sqlalchemy import select\n"),
     (python_rules.sql_in_store, CONSOLE, "from tallystick_gateway.store import schema\n"),
@@ -166,7 +166,11 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.never_written, NODE, "try:\n    f()\nexcept OSError:\n    model.eval()\n"),
     (python_rules.no_import_of_tests, TEST, "from aiohttp.test_utils import TestServer\n"),
     (python_rules.no_assert, TEST, "assert x\n"),
-    (python_rules.sql_in_store, "gateway/tallystick_gateway/store/codes.py", "import sqlalchemy\n"),
+    (
+        python_rules.sql_in_store,
+        "apps/gateway/tallystick_gateway/store/codes.py",
+        "import sqlalchemy\n",
+    ),
     (python_rules.folder_layers, NODE, "from tallystick_node import limits\n"),
     (python_rules.folder_layers, COMMAND, "from tallystick.client import Client\n"),
     (python_rules.folder_layers, SHELL, "from tallystick_node.peers import identity\n"),

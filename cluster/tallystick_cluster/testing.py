@@ -25,7 +25,7 @@ import pytest
 if TYPE_CHECKING:  # pytest imports this module on every run, even if the fixture is unused
     from tallystick import Client
 
-_PROGRAM: Final = "from tallystick.cli import main; main()"
+_PROGRAM: Final = "from tallystick_cli import main; main()"
 _STOP_TIMEOUT_S: Final = 60.0
 
 

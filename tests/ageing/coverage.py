@@ -7,7 +7,7 @@ from tests.ageing.pages import PAGES
 from tests.ageing.replay import Replay
 
 from tallystick import Kind
-from tallystick.cli import command_table
+from tallystick_cli import command_table
 from tallystick_ledger.state_rows import Table
 from tallystick_node.storage.segment_chain import SEGMENTS_DIRECTORY
 

@@ -17,7 +17,7 @@ import httpx
 from tests.ageing import clock
 from tests.ageing.ledger import USD, Ledger
 from tests.ageing.traffic import NOTICE_S
-from tests.console.browsing import steps
+from tests.apps.console.browsing import steps
 
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.reports.projection_sync import FILE_NAME as CONSOLE_CACHE

@@ -16,11 +16,11 @@ from tests.ageing.clock import TIMEOUT_S, wait_for
 from typer.testing import CliRunner
 
 from tallystick import Client, KeyFile, Scope, Signer, SigningKey, write_key_file
-from tallystick.cli import app
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_admin.node_status import DIRECT
+from tallystick_cli import app
 from tallystick_cluster import manage
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.signing import read_token

@@ -10,7 +10,7 @@ from tests.ageing.hub import Call, Hub
 from tests.ageing.ledger import Ledger
 from tests.ageing.past import Past
 from tests.ageing.reads import proved
-from tests.console.browsing import Visitor, table, text
+from tests.apps.console.browsing import Visitor, table, text
 
 from tallystick_console.auditor import server as audit
 from tallystick_console.pages import ALL_PAGES

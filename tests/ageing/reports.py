@@ -13,7 +13,7 @@ from tests.ageing.past import Past
 from tests.ageing.reads import proved
 from tests.ageing.traffic import Traffic
 
-from tallystick.cli.commands.export import Format
+from tallystick_cli.commands.export import Format
 
 # Their output must never change, except for `_ABOUT_TODAY`.
 _OF_THE_PAST = (

@@ -12,9 +12,9 @@ from tests.ageing import clock, operators
 from tests.ageing.archive import Archive
 from tests.ageing.hub import Hub
 from tests.ageing.ledger import Ledger
-from tests.bridge.conftest import Scene
-from tests.bridge.world import Company, Side, make_ledger
-from tests.console.browsing import Visitor
+from tests.apps.bridge.conftest import Scene
+from tests.apps.bridge.world import Company, Side, make_ledger
+from tests.apps.console.browsing import Visitor
 
 from tallystick import ArchiveUnavailable
 from tallystick.base.blocking_calls import run

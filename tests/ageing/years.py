@@ -29,7 +29,7 @@ from tests.ageing.__main__ import run_with_clock
 from tests.ageing.archive import Archive
 from tests.ageing.ledger import USD, Ledger
 from tests.ageing.operators import upgrade_rules
-from tests.console.browsing import Visitor
+from tests.apps.console.browsing import Visitor
 
 from tallystick.statements._sums import SLIM_SUMS
 from tallystick_admin import pki

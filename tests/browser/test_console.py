@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 from openai import OpenAI
+from tests.apps.console.browsing import steps
+from tests.apps.gateway.processes import TALLYSTICK
 from tests.browser.tour import chromium, click, every_page, log_in, new_page, variants
-from tests.console.browsing import steps
-from tests.gateway.processes import TALLYSTICK
 
 from tallystick_cluster.testing import running
 from tallystick_gateway import ApiKeys

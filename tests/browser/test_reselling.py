@@ -10,10 +10,8 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.browser.tour import DESKTOP, PHONE, chromium, log_in, submit
-from tests.cluster.shop_guide import running_shop
-from tests.console.conftest import eventually
-from tests.gateway.billing_vendors import (
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.billing_vendors import (
     CLAUDE,
     CODEX,
     GPT,
@@ -24,8 +22,10 @@ from tests.gateway.billing_vendors import (
     OpenAi,
     OpenRouter,
 )
-from tests.gateway.fake_vendor import KEY, running_vendor
-from tests.gateway.monitoring.cures import cured
+from tests.apps.gateway.fake_vendor import KEY, running_vendor
+from tests.apps.gateway.monitoring.cures import cured
+from tests.browser.tour import DESKTOP, PHONE, chromium, log_in, submit
+from tests.cluster.shop_guide import running_shop
 
 from tallystick.prices.data import LITELLM_DATE
 from tallystick_cluster.layout import free_addresses

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from tests.gateway.processes import TALLYSTICK
+from tests.apps.gateway.processes import TALLYSTICK
 
 from tallystick_cluster.testing import DevLedger
 from tallystick_console.pages import ALL_PAGES

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from typer.testing import CliRunner
 
-from tallystick.cli import app
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_cli import app
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, wait_ready
 from tallystick_demo.node_store_checks import StoreContents, read_holdings

@@ -10,8 +10,8 @@ from typing import Any
 from tests.client.fake_node import FakeCluster
 
 from tallystick.base import blocking_calls
-from tallystick.cli.support.address_book import FILE_NAME
 from tallystick.keys.keyfile import new_key_file, write_key_file
+from tallystick_cli.support.address_book import FILE_NAME
 from tallystick_ledger.genesis import Genesis
 
 

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.client.cli.command_line import cluster, market, run
+from tests.cli.commands.command_line import cluster, market, run
 
 from tallystick import Client, errors
 from tallystick.profile import find_profile

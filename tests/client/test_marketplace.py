@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, run
+from tests.cli.commands.command_line import Run, cluster, run
 from tests.client.fake_node import FakeCluster
 
 from tallystick import Client, Receipt, Signer

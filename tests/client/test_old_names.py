@@ -12,7 +12,7 @@ from tallystick.old_names import AsyncOldNames
 
 NAMES = sorted(name for name in vars(AsyncOldNames) if not name.startswith("_"))
 USES = re.compile(rf"[Cc]lient\.({'|'.join(NAMES)})\b(?!\.py)")
-OURS = ("admin", "bridge", "client", "cluster", "console", "gateway", "loadtests", "docs")
+OURS = ("apps", "cli", "client", "cluster", "loadtests", "docs")
 # These files document the old names, or decisions that predate the method groups.
 ABOUT_THEM = (
     "client/tallystick/old_names.py",

@@ -48,7 +48,7 @@ REST = (
     "keys/test_keys_and_profiles.py",
     "holding/test_observed_usage.py",
     "transport/test_one_hostile_node.py",
-    "cli/test_operators.py",
+    "../cli/commands/test_operators.py",
     "transport/test_batching.py",
     "resources/test_proofs.py",
     "off_ledger/test_quotes.py",

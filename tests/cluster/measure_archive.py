@@ -15,7 +15,7 @@ from pathlib import Path
 from statistics import median
 
 from rich.console import Console
-from tests.gateway.processes import TALLYSTICK
+from tests.apps.gateway.processes import TALLYSTICK
 
 from tallystick import Client, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file

@@ -11,8 +11,8 @@ from decimal import Decimal
 
 import httpx
 import pytest
+from tests.apps.gateway.conftest import HELLO
 from tests.cluster.shop_guide import Host
-from tests.gateway.conftest import HELLO
 
 from tallystick_cluster.shop import run
 from tallystick_cluster.shop.backup_files import BackupFiles

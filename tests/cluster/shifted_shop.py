@@ -13,9 +13,9 @@ from decimal import Decimal
 from pathlib import Path
 
 import httpx
-from tests.console.conftest import eventually
-from tests.gateway.conftest import HELLO
-from tests.gateway.processes import TALLYSTICK
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.conftest import HELLO
+from tests.apps.gateway.processes import TALLYSTICK
 
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.shop.directory import Shop
@@ -28,7 +28,7 @@ from tallystick_gateway.store.schema import PROBLEMS
 
 DAY_S = 86_400
 _WITH_FREQUENT_CHECKS = """
-from tallystick.cli import main
+from tallystick_cli import main
 from tallystick_cluster.shop import limits
 from tallystick_gateway import limits as gateway_limits
 from tallystick_gateway.monitoring import expiry_scan

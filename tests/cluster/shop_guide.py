@@ -16,16 +16,16 @@ import httpx
 import psutil
 import pytest
 from anyio.from_thread import start_blocking_portal
-from tests.console.browsing import Visitor
-from tests.console.conftest import eventually
-from tests.gateway import fake_model
-from tests.gateway.conftest import HELLO
-from tests.gateway.monitoring.cures import cured
-from tests.gateway.processes import TALLYSTICK
+from tests.apps.console.browsing import Visitor
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.conftest import HELLO
+from tests.apps.gateway.monitoring.cures import cured
+from tests.apps.gateway.processes import TALLYSTICK
 from typer.testing import CliRunner
 
 from tallystick import TallystickError
-from tallystick.cli import app
+from tallystick_cli import app
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.manage import kill_node
 from tallystick_cluster.shop import limits, nodes

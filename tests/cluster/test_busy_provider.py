@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
+from tests.apps.gateway import fake_model, processes
 from tests.cluster.measure_sustained import EVENTS, market
-from tests.gateway import fake_model, processes
 
 import tallystick as ts
 from tallystick_admin.genesis_parameters import GenesisParameters

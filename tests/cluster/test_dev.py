@@ -15,7 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
-from tests.client.cli.command_line import Run, run
+from tests.cli.commands.command_line import Run, run
 from tests.manual import DOCS, FENCE
 
 from tallystick import HistoryFilter, Kind

@@ -4,7 +4,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, run
+from tests.cli.commands.command_line import Run, run
 from tests.cluster.user_directory import cluster_directory
 
 from tallystick.profile import CLUSTER_DIRECTORY

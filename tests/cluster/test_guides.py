@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cli.command_line import Run, run
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.processes import gateway
+from tests.cli.commands.command_line import Run, run
 from tests.cluster.user_directory import cluster_directory
-from tests.gateway import fake_model
-from tests.gateway.processes import gateway
 from tests.manual import FENCE, section
 
 from tallystick import Client

@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 from anyio.from_thread import start_blocking_portal
-from tests.client.cli.command_line import Run, run
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.processes import gateway
+from tests.cli.commands.command_line import Run, run
 from tests.cluster.user_directory import cluster_directory
 from tests.earlier_clock import earlier_clock
-from tests.gateway import fake_model
-from tests.gateway.processes import gateway
 
 from tallystick import Client, Scope
 

@@ -16,10 +16,10 @@ import psutil
 import pytest
 from tests.cluster.nodes import until
 
-from tallystick.cli.commands.status import compare_digests
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
+from tallystick_cli.commands.status import compare_digests
 from tallystick_cluster import layout as layout_module
 from tallystick_cluster import manage
 from tallystick_cluster.errors import ClusterExistsError, NoClusterError, NodeStateError

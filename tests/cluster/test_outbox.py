@@ -99,8 +99,8 @@ def test_the_outbox_survives_kills_a_failover_and_a_restore(layout, examples):
 @pytest.mark.usefixtures("layout")
 def test_a_payout_that_is_killed_three_times_pays_each_row_once(examples):
     *_, command = examples
-    payout = f"import sys, tallystick.cli\nsys.argv = {shlex.split(command, comments=True)}\n"
-    payout += "tallystick.cli.main()"
+    payout = f"import sys, tallystick_cli\nsys.argv = {shlex.split(command, comments=True)}\n"
+    payout += "tallystick_cli.main()"
     amounts = range(1, 20_001)
     rows = [f"row-{each},shop.usd,0.{each:09}\n" for each in amounts]
     Path("payout.csv").write_text("".join(["key,payee,amount\n", *rows]))

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from typer.testing import CliRunner
 
-from tallystick.cli import app
+from tallystick_cli import app
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_loadtests.distance.network import Network

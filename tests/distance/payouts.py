@@ -5,9 +5,9 @@ import time
 from dataclasses import dataclass, field
 
 import httpx
-from tests.gateway import fake_model
-from tests.gateway.conftest import HELLO
-from tests.gateway.processes import ACME, add_parties, gateway, sell, whose
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.conftest import HELLO
+from tests.apps.gateway.processes import ACME, add_parties, gateway, sell, whose
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick_admin.node_status import all_statuses

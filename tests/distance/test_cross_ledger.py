@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from tests.bridge.conftest import metric
-from tests.bridge.world import Company, Side, make_ledger, until
+from tests.apps.bridge.conftest import metric
+from tests.apps.bridge.world import Company, Side, make_ledger, until
 from tests.distance.ledgers import FARTHEST_MS, RTT_MS, behind_proxy, move_apart, run
 
 from tallystick import AsyncClient

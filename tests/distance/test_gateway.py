@@ -4,11 +4,11 @@ import asyncio
 
 import httpx
 import pytest
-from tests.bridge.world import until
+from tests.apps.bridge.world import until
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.conftest import HELLO
+from tests.apps.gateway.processes import ACME, MONEY, add_parties, gateway, sell, whose
 from tests.distance.ledgers import behind_proxy, move_apart
-from tests.gateway import fake_model
-from tests.gateway.conftest import HELLO
-from tests.gateway.processes import ACME, MONEY, add_parties, gateway, sell, whose
 
 from tallystick import AsyncClient, Client, Signer, SigningKey
 from tallystick_admin.genesis_parameters import GenesisParameters

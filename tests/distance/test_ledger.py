@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 import tomlkit
+from tests.apps.gateway.processes import ACME, MONEY, TALLYSTICK, add_parties, whose
 from tests.cluster.nodes import until
 from tests.distance.ledgers import FARTHEST_MS, behind_proxy, move_apart, run
-from tests.gateway.processes import ACME, MONEY, TALLYSTICK, add_parties, whose
 
 from tallystick import AsyncClient, Client, InsufficientFunds, KeyFile, Signer, write_key_file
 from tallystick.profile import write_profile

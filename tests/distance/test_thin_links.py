@@ -4,9 +4,9 @@ import asyncio
 from contextlib import chdir
 
 import pytest
+from tests.apps.gateway.processes import ACME, add_parties, whose
 from tests.distance.ledgers import RTT_MS, behind_proxy, run
 from tests.distance.payouts import pay_out
-from tests.gateway.processes import ACME, add_parties, whose
 
 from tallystick import Client, Signer
 from tallystick_admin.backup import fetch_page

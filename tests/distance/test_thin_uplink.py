@@ -5,8 +5,8 @@ import secrets
 from contextlib import asynccontextmanager
 
 import pytest
+from tests.apps.gateway.processes import ACME, add_parties, whose
 from tests.distance.ledgers import behind_proxy, move_apart
-from tests.gateway.processes import ACME, add_parties, whose
 
 from tallystick import (
     AsyncClient,

@@ -12,8 +12,8 @@ from pathlib import Path
 import httpx
 import pytest
 from aiohttp import web
+from tests.apps.gateway.fake_model import FakeModel
 from tests.cluster.nodes import until, until_async
-from tests.gateway.fake_model import FakeModel
 from tests.manual import section
 from tests.operations.compose import Compose
 from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, run

@@ -9,8 +9,8 @@ from tests.cluster.nodes import until
 from tests.operations.network import Network
 from typer.testing import CliRunner
 
-from tallystick.cli import app
 from tallystick.profile import write_profile
+from tallystick_cli import app
 
 pytestmark = pytest.mark.operations
 

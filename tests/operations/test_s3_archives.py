@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.admin.backup_commands import (
+from tests.cli.admin.backup_commands import (
     Shop,
     burn,
     client_of,

@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.admin.backup_commands import (
+from tests.cli.admin.backup_commands import (
     Run,
     Shop,
     burn,
@@ -26,8 +26,8 @@ from tests.operations.s3_server import (
 )
 from typer.testing import CliRunner
 
-from tallystick.cli import app
 from tallystick_admin.backup_locations import open_storage
+from tallystick_cli import app
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import BackupWriter

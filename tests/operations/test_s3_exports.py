@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.admin.backup_commands import run
+from tests.cli.admin.backup_commands import run
 from tests.client.statements.days import Seller, nodes
 from tests.operations.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client, server
 

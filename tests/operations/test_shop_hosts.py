@@ -8,10 +8,10 @@ from functools import partial
 from urllib.parse import urlsplit
 
 import pytest
+from tests.apps.console.browsing import Visitor
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.processes import TALLYSTICK
 from tests.cluster.shop_guide import Guide, Host, model_server
-from tests.console.browsing import Visitor
-from tests.console.conftest import eventually
-from tests.gateway.processes import TALLYSTICK
 from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network
 from tests.operations.s3_server import BUCKET, s3_server
 

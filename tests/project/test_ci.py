@@ -179,7 +179,17 @@ def test_ci_keeps_the_small_instances():
 
 
 @pytest.mark.parametrize(
-    "folder", ["ageing", "bridge", "console", "faults", "gateway", "hostile", "node", "released"]
+    "folder",
+    [
+        "ageing",
+        "apps/bridge",
+        "apps/console",
+        "apps/gateway",
+        "faults",
+        "hostile",
+        "node",
+        "released",
+    ],
 )
 def test_ci_has_every_module_about_money_access_and_compatibility(repository_root, folder):
     assert (repository_root / "tests" / folder).is_dir()

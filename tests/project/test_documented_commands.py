@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tallystick import AsyncClient, Signer, SigningKey
-from tallystick.cli.command_table import entries, load
+from tallystick_cli.command_table import entries, load
 from tallystick_cluster.commands.cluster import FIRST_PAYMENT
 
 PAGES = ("README.md", "CHANGELOG.md", "docs/*.md", "docs/[gor]*/*.md", "docs/internals/*.md")
@@ -92,7 +92,13 @@ def _advised(path):
 
 
 def test_commands_in_messages_and_pages_exist(repository_root):
-    patterns = ("*/tallystick*/**/*.py", "console/**/*.html", "console/**/*.po", "deploy/**/*.yml")
+    patterns = (
+        "*/tallystick*/**/*.py",
+        "apps/**/*.py",
+        "apps/**/*.html",
+        "apps/**/*.po",
+        "deploy/**/*.yml",
+    )
     paths = [path for pattern in patterns for path in repository_root.glob(pattern)]
     advised = [(path, words) for path in paths for words in _advised(path)]
     assert len(advised) > 200
@@ -141,7 +147,15 @@ def test_files_named_in_the_architecture_doc_exist(repository_root):
     page = (repository_root / "docs/architecture.md").read_text(encoding="utf-8")
     named = set(FILE.findall(page))
     assert len(named) > 40
-    packages = ("", "*/tallystick*/", "client/tallystick/*/", "core/src/kernel/*/", "tests/*/")
+    packages = (
+        "",
+        "*/tallystick*/",
+        "apps/*/tallystick*/",
+        "client/tallystick/*/",
+        "core/src/kernel/*/",
+        "tests/*/",
+        "tests/apps/*/",
+    )
     missing = [
         name
         for name in named

@@ -21,9 +21,9 @@ from urllib.error import HTTPError
 
 import pytest
 from packaging.requirements import Requirement
+from tests.apps.gateway.processes import ledger
+from tests.apps.gateway.upstreams.small_tokenizer import write_tokenizer
 from tests.cluster.nodes import until
-from tests.gateway.processes import ledger
-from tests.gateway.upstreams.small_tokenizer import write_tokenizer
 from tests.project.installed import paid_call, running_dev
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]

@@ -16,10 +16,10 @@ from typing import Self
 import aiohttp
 import openai
 import pytest
-from tests.gateway import fake_model
-from tests.gateway.fake_model import PROMPT_TOKENS, FakeModel
-from tests.gateway.processes import ACME, MONEY, ledger, sell, whose
-from tests.gateway.waiting import until
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.fake_model import PROMPT_TOKENS, FakeModel
+from tests.apps.gateway.processes import ACME, MONEY, ledger, sell, whose
+from tests.apps.gateway.waiting import until
 
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import free_addresses

@@ -14,12 +14,10 @@ import pytest
 from tests.project import fake_cargo
 
 COPIED = (
-    "admin",
-    "bridge",
+    "apps",
+    "cli",
     "client",
     "cluster",
-    "console",
-    "gateway",
     "ledger",
     "loadtests",
     "node",
@@ -28,6 +26,7 @@ COPIED = (
 FILES = ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE", "NOTICE")
 PACKAGES = (
     "tallystick",
+    "tallystick_cli",
     "tallystick_cluster",
     "tallystick_admin",
     "tallystick_demo",
@@ -59,7 +58,7 @@ def source(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> P
     for name in (*COPIED, "core"):
         shutil.copytree(repository_root / name, source / name, ignore=ignored)
     # Add one data file of each kind to each package, to test the patterns before real files exist.
-    for package in source.glob("*/tallystick*/__init__.py"):
+    for package in source.glob("**/tallystick*/__init__.py"):
         for suffix in DATA_SUFFIXES:
             (package.parent / f"sample{suffix}").touch()
     return source

@@ -74,7 +74,9 @@ def test_the_demo_runs_without_the_calls_that_only_linux_has(tmp_path):
 
 def test_only_one_module_of_the_node_has_calls_that_macos_lacks(repository_root):
     linux_only = re.compile(r"os\.(sched_getaffinity|posix_fa|fdatasync)|socket\.TCP_(USER|DEFER)")
-    folders = (repository_root / each for each in ("node", "admin", "cluster", "gateway", "client"))
+    folders = (
+        repository_root / each for each in ("node", "cli", "cluster", "apps/gateway", "client")
+    )
     files = (file for folder in folders for file in folder.rglob("*.py"))
     assert [each.name for each in files if linux_only.search(each.read_text())] == [
         "portability.py"

@@ -65,11 +65,15 @@ def test_metric_without_a_description_is_refused(tables):
 def test_metrics_are_created_only_where_the_reference_finds_them(repository_root):
     creating = {
         path.relative_to(repository_root).as_posix()
-        for server in ("node", "gateway", "console", "bridge")
+        for server in ("node", "apps")
         for path in (repository_root / server).rglob("*.py")
         if METRIC_IMPORT.search(path.read_text())
     }
-    assert creating == {f"{x}/tallystick_{x}/metrics.py" for x in ("node", "gateway", "bridge")}
+    assert creating == {
+        "node/tallystick_node/metrics.py",
+        "apps/gateway/tallystick_gateway/metrics.py",
+        "apps/bridge/tallystick_bridge/metrics.py",
+    }
 
 
 def _codes(node):
@@ -96,7 +100,7 @@ def _raised(source):
 
 @pytest.mark.thorough
 def test_gateway_describes_exactly_the_errors_that_it_raises(repository_root):
-    package = repository_root / "gateway/tallystick_gateway"
+    package = repository_root / "apps/gateway/tallystick_gateway"
     paths = [path for path in package.rglob("*.py") if path.name != "error_codes.py"]
     raised = {error for path in paths for error in _raised(path.read_text())}
     # These codes reach their errors through variables.

@@ -19,7 +19,7 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.gateway import fake_model
+from tests.apps.gateway import fake_model
 from tests.real.llama import Usage
 from tests.real.shop import Shop, cost_nano, open_shop
 

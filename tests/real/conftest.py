@@ -2,7 +2,7 @@
 
 import pytest
 from anyio.from_thread import start_blocking_portal
-from tests.gateway import fake_model
+from tests.apps.gateway import fake_model
 from tests.real.llama import CHAT_OPTIONS, EMBEDDING_OPTIONS, llama_server
 from tests.real.shop import open_shop
 

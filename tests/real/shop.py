@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.gateway import processes
+from tests.apps.gateway import processes
 from tests.real.llama import Usage, wait_for
 
 from tallystick import Client, Signer

@@ -4,7 +4,7 @@ import asyncio
 from itertools import groupby
 
 import pytest
-from tests.gateway import fake_model
+from tests.apps.gateway import fake_model
 from tests.real import calls
 from tests.real.calls import APIS, CHAT, COMPLETIONS, COUNTING, MESSAGES, documents, find
 from tests.real.llama import CONTEXT_TOKENS, total_usage

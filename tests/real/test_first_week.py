@@ -7,9 +7,9 @@ from decimal import Decimal
 
 import httpx
 import pytest
+from tests.apps.console.browsing import steps
 from tests.browser.tour import chromium, click, log_in, new_page, submit
 from tests.cluster.shop_guide import run, running_shop
-from tests.console.browsing import steps
 from tests.real import identity_provider as idp
 from tests.real.llama import wait_for
 

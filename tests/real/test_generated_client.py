@@ -5,7 +5,7 @@ import os
 import subprocess
 
 import pytest
-from tests.gateway.http.admin_shop import TOKEN, home, place, shop  # noqa: F401 - fixtures
+from tests.apps.gateway.http.admin_shop import TOKEN, home, place, shop  # noqa: F401 - fixtures
 
 from tallystick_gateway import Restrictions
 

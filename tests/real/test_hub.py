@@ -14,7 +14,7 @@ from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 from anyio.from_thread import start_blocking_portal
 from huggingface_hub import hf_hub_download
-from tests.gateway import processes
+from tests.apps.gateway import processes
 from tests.real import calls, varied_calls
 from tests.real.llama import Usage, total_usage, wait_for
 from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano, log_proxy

@@ -7,7 +7,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from tests.gateway.logged_requests import BODIES, counts
+from tests.apps.gateway.logged_requests import BODIES, counts
 from tests.real.llama import total_usage
 
 from tallystick.statements._request_log import read_request_log

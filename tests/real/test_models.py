@@ -8,11 +8,11 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.apps.console.browsing import steps
+from tests.apps.gateway.conftest import HELLO
+from tests.apps.gateway.fake_vendor import KEY, running_vendor
 from tests.browser.tour import DESKTOP, PHONE, chromium, click, log_in, submit
 from tests.cluster.shop_guide import invoke, running_shop
-from tests.console.browsing import steps
-from tests.gateway.conftest import HELLO
-from tests.gateway.fake_vendor import KEY, running_vendor
 from tests.real.llama import wait_for
 
 from tallystick_cluster.layout import free_addresses

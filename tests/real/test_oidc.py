@@ -1,8 +1,8 @@
 """Single sign-on with a real identity provider."""
 
 import pytest
-from tests.console.conftest import shop  # noqa: F401 - a fixture
-from tests.console.replicas import URL, browser, replicas
+from tests.apps.console.conftest import shop  # noqa: F401 - a fixture
+from tests.apps.console.replicas import URL, browser, replicas
 from tests.real import identity_provider as idp
 
 pytestmark = pytest.mark.real

@@ -4,7 +4,7 @@ import asyncio
 import os
 
 import pytest
-from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
+from tests.apps.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
 
 from tallystick_gateway import limits
 

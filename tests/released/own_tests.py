@@ -25,8 +25,10 @@ DIFFERENCES = Path(__file__).with_name("known_differences.toml")
 FOLDERS = ("admin", "bridge", "client", "cluster", "console", "gateway")
 # The suites of `make test` and `make test-thorough`.
 MARKERS = "not (install or faults or real or operations or browser)"
-_COMMAND_LINE = ("tallystick.cli", "tallystick.cli.app")  # how tests run commands in their process
+# How tests run commands in their process.
+_COMMAND_LINE = ("tallystick.cli", "tallystick.cli.app", "tallystick.cli.main")
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+_PACKAGE_FOLDERS = programs.package_folders(programs.ROOT)
 _TESTS_FAILED = 1
 
 
@@ -45,8 +47,8 @@ def is_public(path: str) -> bool:
 
 
 def _is_module(path: str) -> bool:
-    name = path.replace(".", "/")
-    return any(programs.ROOT.glob(f"*/{name}.py")) or any(programs.ROOT.glob(f"*/{name}/"))
+    places = (each / path.replace(".", "/") for each in _PACKAGE_FOLDERS)
+    return any(each.is_dir() or each.with_suffix(".py").exists() for each in places)
 
 
 def split_tests(source: str) -> tuple[list[str], list[str]]:

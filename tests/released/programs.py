@@ -100,18 +100,13 @@ def build_last() -> Program:
 
 def python_sources(commit: str) -> str:
     """Returns a PYTHONPATH that runs a commit's Python code with this checkout's compiled core."""
-    folders = (
-        "admin",
-        "bridge",
-        "client",
-        "cluster",
-        "console",
-        "gateway",
-        "ledger",
-        "node",
-        "proto",
-    )
-    return os.pathsep.join(str(_sources(commit) / each) for each in folders)
+    return os.pathsep.join(map(str, package_folders(_sources(commit))))
+
+
+def package_folders(checkout: Path) -> list[Path]:
+    """Returns the folders that contain a checkout's Python packages, except the compiled core."""
+    patterns = ("*/tallystick*/__init__.py", "apps/*/tallystick*/__init__.py")
+    return sorted({file.parents[1] for each in patterns for file in checkout.glob(each)})
 
 
 def _compile_core(directory: Path) -> None:

@@ -23,8 +23,8 @@ from typing import NamedTuple
 
 import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
+from tests.apps.gateway import fake_model
 from tests.earlier_clock import earlier_clock
-from tests.gateway import fake_model
 from tests.released.programs import RELEASES, TODAY, python_sources
 
 from tallystick_cluster.layout import free_addresses

@@ -78,7 +78,7 @@ CLASS_HOMES: Final = _modules("""
 """)
 # Public names in modules that are otherwise internal.
 PUBLIC_NAMES: Final = """
-    tallystick.cli:main tallystick_admin.commands.audit:audit_both
+    tallystick_cli:main tallystick_admin.commands.audit:audit_both
     tallystick_gateway.demo_model:* tallystick_gateway.price_lists:read_prices
     tallystick_gateway.litellm_hook:budgets tallystick_gateway.litellm_hook:user_of
     tallystick_gateway.litellm_hook:Budgets tallystick_gateway.setup:[a-z]*

@@ -14,25 +14,13 @@ import tempfile
 from pathlib import Path
 
 from tests.released import interfaces, python_api
-from tests.released.programs import RELEASES, ROOT, extract
+from tests.released.programs import RELEASES, ROOT, extract, package_folders
 
-SOURCES = (
-    "admin",
-    "bridge",
-    "client",
-    "cluster",
-    "console",
-    "gateway",
-    "ledger",
-    "loadtests",
-    "node",
-    "proto",
-)
-# Imports the packages from the current directory. Only the compiled core is this checkout's.
-DESCRIBE = f"""
-import json, pathlib, sys, tallystick_core
+# Imports the packages from the folders in its arguments. Only the compiled core is this checkout's.
+DESCRIBE = """
+import json, sys, tallystick_core
 sys.meta_path = [each for each in sys.meta_path if "editable" not in repr(each).lower()]
-sys.path[:1] = [str(pathlib.Path(each).resolve()) for each in {(*SOURCES, str(ROOT))}]
+sys.path[:1] = sys.argv[1:]
 from tests.released.snapshot import describe
 print(json.dumps(describe()))
 """
@@ -61,7 +49,8 @@ def read(version: str) -> dict[str, str]:
 def main(version: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
         extract(RELEASES[version], Path(directory))
-        found = json.loads(subprocess.check_output([sys.executable, "-c", DESCRIBE], cwd=directory))
+        command = [sys.executable, "-c", DESCRIBE, *package_folders(Path(directory)), ROOT]
+        found = json.loads(subprocess.check_output(command, cwd=directory))
     earlier = list(RELEASES)[: list(RELEASES).index(version)]
     known = {entry for each in earlier for entry in read(each).items()}
     added = dict(sorted(found.items() - known))

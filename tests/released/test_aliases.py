@@ -7,6 +7,7 @@ import sys
 from importlib import import_module
 
 import pytest
+from tests.released.programs import package_folders
 
 from tallystick_ledger import _ALIASES
 from tallystick_ledger._aliases import AliasFinder
@@ -49,8 +50,11 @@ def test_a_renamed_public_class_has_both_names(old, new):
 
 
 def test_no_alias_hides_a_module(repository_root):
-    files = repository_root.glob("*/tallystick*/**/*.py")
-    parts = (path.relative_to(repository_root).with_suffix("").parts[1:] for path in files)
+    parts = (
+        path.relative_to(folder).with_suffix("").parts
+        for folder in package_folders(repository_root)
+        for path in folder.glob("tallystick*/**/*.py")
+    )
     modules = {".".join(each).removesuffix(".__init__") for each in parts}
     assert len(modules) > 500
     assert not {module for module in modules if _ALIASES.resolve(module) != module}

@@ -7,8 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.gateway.conftest import place  # noqa: F401 - a fixture
-from tests.gateway.model_based import fake_restores
+from tests.apps.gateway.conftest import place  # noqa: F401 - a fixture
+from tests.apps.gateway.model_based import fake_restores
 from tests.released.programs import RELEASES, python_sources
 
 from tallystick import AsyncClient, LimitExceeded
@@ -44,7 +44,7 @@ async def test_budgets_and_spending_are_kept(place, restored, repository_root): 
     await run_old(script, directory, "after")
     if restored == "before the upgrade":
         fake_restores.restore_ledger(market.cluster, backup)
-        killer = [sys.executable, "-m", "tests.gateway.store.killed_upgrade", directory, "60"]
+        killer = [sys.executable, "-m", "tests.apps.gateway.store.killed_upgrade", directory, "60"]
         assert int(await asyncio.to_thread(subprocess.check_output, killer, cwd=repository_root))
 
     async with AsyncClient.from_profile(settings.profile, key=directory / "meter.key") as client:

@@ -5,7 +5,7 @@ import os
 import subprocess
 
 import pytest
-from tests.admin.prepare_commands import THREE, run
+from tests.cli.admin.prepare_commands import THREE, run
 from tests.released.programs import RELEASES, TODAY, python_sources
 
 from tallystick.profile import load_profile

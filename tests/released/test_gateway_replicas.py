@@ -9,10 +9,10 @@ from contextlib import closing
 import aiohttp
 import psycopg
 import pytest
-from tests.gateway.agents import payment_for
-from tests.gateway.processes import ACME, SHOP, TALLYSTICK, whose
-from tests.gateway.replica_processes import TIMEOUT_S, replica, until
-from tests.gateway.runtime.worker_shop import (
+from tests.apps.gateway.agents import payment_for
+from tests.apps.gateway.processes import ACME, SHOP, TALLYSTICK, whose
+from tests.apps.gateway.replica_processes import TIMEOUT_S, replica, until
+from tests.apps.gateway.runtime.worker_shop import (
     CALL,  # noqa: F401 - fixtures
     cost,
     database,  # noqa: F401 - fixtures
@@ -20,7 +20,7 @@ from tests.gateway.runtime.worker_shop import (
     server,  # noqa: F401 - fixtures
     shop,  # noqa: F401 - fixtures
 )
-from tests.gateway.store.old_database import drop_tables
+from tests.apps.gateway.store.old_database import drop_tables
 from tests.released.programs import RELEASES, python_sources
 from x402 import x402Client
 

@@ -6,10 +6,10 @@ import subprocess
 
 import aiohttp
 import pytest
+from tests.apps.gateway.processes import ACME, SHOP, whose
+from tests.apps.gateway.replica_processes import replica
+from tests.apps.gateway.runtime.worker_shop import cost, home, shop  # noqa: F401 - fixtures
 from tests.campaign.operator_actions import run
-from tests.gateway.processes import ACME, SHOP, whose
-from tests.gateway.replica_processes import replica
-from tests.gateway.runtime.worker_shop import cost, home, shop  # noqa: F401 - fixtures
 from tests.released.programs import build_last
 
 from tallystick.keys.keyfile import KeyFile, write_key_file

@@ -14,10 +14,10 @@ from pathlib import Path
 import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.conftest import HELLO
 from tests.campaign.operator_actions import run
 from tests.cluster.shop_guide import Host, model_server, running_shop
-from tests.console.conftest import eventually
-from tests.gateway.conftest import HELLO
 from tests.stored.unpacking import has_expired, renew_certificates, unpack
 
 from tallystick_gateway import Gateway, Settings
@@ -49,7 +49,13 @@ def migrate(stack, home, directory, keys, stride=40):
     run("restore", "backup", *nodes, "--decide", "--yes", "-k", f"{keys}/operator.key", "-p", home)
     stack.callback(run, "cluster", "down", "--dir", home)
     run("cluster", "up", "--dir", home, "--timeout-s", 150)
-    killer = [sys.executable, "-m", "tests.gateway.store.killed_upgrade", directory, str(stride)]
+    killer = [
+        sys.executable,
+        "-m",
+        "tests.apps.gateway.store.killed_upgrade",
+        directory,
+        str(stride),
+    ]
     assert int(subprocess.check_output(killer, cwd=ROOT))
 
     changes = {"listen": "127.0.0.1:0", "console": None}

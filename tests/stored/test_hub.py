@@ -7,8 +7,8 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from tests.apps.gateway import fake_model
 from tests.campaign.operator_actions import run
-from tests.gateway import fake_model
 from tests.stored.unpacking import unpack
 
 from tallystick import AsyncClient

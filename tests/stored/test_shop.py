@@ -6,10 +6,10 @@ import shutil
 
 import httpx
 import pytest
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.conftest import HELLO
 from tests.campaign.operator_actions import CommandError, run
 from tests.cluster.shop_guide import Host, model_server, running_shop
-from tests.console.conftest import eventually
-from tests.gateway.conftest import HELLO
 from tests.stored.unpacking import unpack
 
 from tallystick_cluster.layout import free_addresses

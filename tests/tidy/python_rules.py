@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator
 from typing import Final
 
-from tests.tidy.source import Finding, Source, matches
+from tests.tidy.source import Finding, Source, matches, module_parts
 
 # These compute the ledger's results, which must be identical on every machine, permanently.
 DETERMINISTIC: Final = (
@@ -14,7 +14,7 @@ DETERMINISTIC: Final = (
     "node/tallystick_node/consensus/append_validation_queue.py",
     "node/tallystick_node/consensus/block_continuity.py",
     "node/tallystick_node/consensus/actions.py",
-    "gateway/tallystick_gateway/customers/plan/*",  # so that an interrupted plan can be repeated
+    "apps/gateway/tallystick_gateway/customers/plan/*",  # an interrupted plan is repeated
 )
 
 # Modules that give access to clocks, randomness, the OS, the network, disks or threads.
@@ -56,6 +56,7 @@ FIRST_PARTY: Final = frozenset(
         "tallystick",
         "tallystick_admin",
         "tallystick_bridge",
+        "tallystick_cli",
         "tallystick_cluster",
         "tallystick_console",
         "tallystick_core",
@@ -68,15 +69,15 @@ FIRST_PARTY: Final = frozenset(
     }
 )
 _ABOVE_CLUSTER: Final = frozenset({"tallystick_demo", "tallystick_loadtests"})
+_UP_TO_SDK: Final = frozenset({"tallystick", "tallystick_ledger", "tallystick_proto"})
 # Each package, and our other packages that it may import.
 LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
-    "tallystick_bridge": frozenset({"tallystick"}),
-    "tallystick_gateway": frozenset({"tallystick", "tallystick_ledger", "tallystick_proto"}),
-    "tallystick_console": frozenset(
-        {"tallystick", "tallystick_gateway", "tallystick_ledger", "tallystick_proto"}
-    ),
+    "tallystick_cli": _UP_TO_SDK | {"tallystick_core"},
+    "tallystick_bridge": frozenset({"tallystick", "tallystick_cli"}),
+    "tallystick_gateway": _UP_TO_SDK | {"tallystick_cli"},
+    "tallystick_console": _UP_TO_SDK | {"tallystick_cli", "tallystick_gateway"},
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_cluster": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_admin": FIRST_PARTY - _ABOVE_CLUSTER - {"tallystick_cluster"},
@@ -102,12 +103,12 @@ FOLDER_LAYERS: Final = {
         * distance drivers session concurrency report history growth swarm run rate_sweep baselines
         options gateway scaling bench
     """,
-    "tallystick.cli": "support * commands",
+    "tallystick_cli": "support * commands",
     "tallystick.prices": "data * adapters",
     "tallystick": """
         limits environment errors results texts prices keys profile building off_ledger transport
         reading base holding resources cross_ledger x402 old_names async_client blocking_groups
-        client statements marketplace cli
+        client statements marketplace
     """,
     "tallystick_gateway.customers": "key_records budgets plan *",
     "tallystick_gateway": """
@@ -120,7 +121,6 @@ FOLDER_LAYERS: Final = {
     "tallystick_console": "limits errors web reports console pages auditor commands __main__",
 }
 _SQL_MODULES: Final = frozenset({"psycopg", "sqlalchemy", "tallystick_gateway.store.schema"})
-COMMAND: Final = ("client/tallystick/cli/*",)
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
 # The third-party modules available to each package: see the extras in pyproject.toml.
 _SDK: Final = frozenset({"google", "grpc", "nacl", "pydantic", "pydantic_settings", "tomlkit"})
@@ -140,6 +140,7 @@ _CLUSTER: Final = frozenset({"psutil", "rich", "typer"})
 THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset({"nacl"}),
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
+    "tallystick_cli": _SDK | _COMMAND_LINE | {"h11", "pyarrow"},
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
     "tallystick_admin": _SDK | _NODE | _COMMAND_LINE,
@@ -149,17 +150,16 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
 # Code that must work in a simulation, and the parts of it that may access the real system.
 ENVIRONMENT_PATHS: Final = ("client/tallystick/*",)
 # Code that takes only its clock from there.
-CLOCK_PATHS: Final = ("gateway/tallystick_gateway/*", "console/tallystick_console/*")
+CLOCK_PATHS: Final = ("apps/gateway/tallystick_gateway/*", "apps/console/tallystick_console/*")
 OWN_CLOCK: Final = (
     "client/tallystick/environment.py",
-    "gateway/tallystick_gateway/demo_model.py",
-    *COMMAND,
+    "apps/gateway/tallystick_gateway/demo_model.py",
 )
 CLOCK_CALLS: Final = frozenset({"datetime.now", "time.time", "time.time_ns"})
 MACHINE_CALLS: Final = CLOCK_CALLS | {"os.urandom", "random.random"}
 # These may read the genesis nodes, to display them or to build a membership or state.
 READS_FIRST_NODES: Final = (
-    "admin/tallystick_admin/commands/genesis.py",
+    "cli/tallystick_admin/commands/genesis.py",
     "ledger/tallystick_ledger/genesis.py",
     "ledger/tallystick_ledger/governance/membership.py",
     "ledger/tallystick_ledger/spec/state.py",
@@ -271,15 +271,14 @@ def layers(source: Source) -> Iterator[Finding]:
             forbidden = top not in allowed
         else:
             known = THIRD_PARTY.get(source.package)
-            more = _COMMAND_LINE if matches(source.path, COMMAND) else frozenset()
-            forbidden = known is not None and top not in known | more | sys.stdlib_module_names
+            forbidden = known is not None and top not in known | sys.stdlib_module_names
         if forbidden and (source.path, top) not in ALLOWED_IMPORTS:
             yield Finding(source.path, line, f"{source.package} may not import {top}", name=top)
 
 
 def folder_layers(source: Source) -> Iterator[Finding]:
     """Every folder of every package is in a layer, and imports between layers run one way."""
-    parts = source.path.removesuffix(".py").split("/")[1:]
+    parts = module_parts(source.path)
     if not source.is_python or len(parts) < 2 or not parts[0].startswith("tallystick"):
         return
     for depth, name in enumerate(parts[1:], 1):
@@ -316,7 +315,7 @@ def _upward_imports(source: Source, package: str, name: str) -> Iterator[Finding
 def sql_in_store(source: Source) -> Iterator[Finding]:
     """Only the gateway's store knows its tables, or opens a connection to its database."""
     is_checked = source.is_python and source.package in {"tallystick_gateway", "tallystick_console"}
-    if not is_checked or source.path.startswith("gateway/tallystick_gateway/store/"):
+    if not is_checked or source.path.startswith("apps/gateway/tallystick_gateway/store/"):
         return
     for line, module in imported_names(source.nodes()):
         if hit := _prefix_in(module, _SQL_MODULES):

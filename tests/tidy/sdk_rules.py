@@ -8,10 +8,14 @@ from typing import Final
 
 from tests.released.scope import PUBLIC
 from tests.tidy.python_rules import imported_names
-from tests.tidy.source import Finding, Source
+from tests.tidy.source import Finding, Source, module_parts
 
 _ROOT: Final = Path(__file__).parents[2]
-_FOLDERS: Final = {"tallystick": _ROOT / "client", "tallystick_ledger": _ROOT / "ledger"}
+_FOLDERS: Final = {
+    "tallystick": _ROOT / "client",
+    "tallystick_cli": _ROOT / "cli",
+    "tallystick_ledger": _ROOT / "ledger",
+}
 _CLIENTS: Final = frozenset({"tallystick_bridge", "tallystick_console", "tallystick_gateway"})
 
 # Internal name: (the modules that may use it, the reason). A public name can never change, so a
@@ -25,10 +29,16 @@ EXCEPTIONS: Final = {
     "errors.missing_extras": ("runtime/supervisor", "says how to install an extra of this project"),
     "base.blocking_calls": ("setup cli/joining", "runs a coroutine for a blocking caller"),
     # These are parts of the `tallystick` command, or show the same report as one.
-    "cli.support": ("cli/* commands auditor/*", "subcommands share options and output"),
-    "cli.commands.trail": ("auditor/reports", "shows the report of `tallystick trail`"),
-    "cli.support.cluster_health": ("reports/operator_nodes", "judges as `tallystick status` does"),
-    "cli.support.invitations": ("pages/providers", "writes the file that a command reads"),
+    "tallystick_cli.support": ("cli/* commands auditor/*", "subcommands share options and output"),
+    "tallystick_cli.commands.trail": ("auditor/reports", "shows the report of `tallystick trail`"),
+    "tallystick_cli.support.cluster_health": (
+        "reports/operator_nodes",
+        "judges as `tallystick status` does",
+    ),
+    "tallystick_cli.support.invitations": (
+        "pages/providers",
+        "writes the file that a command reads",
+    ),
     # The SDK has the other side of these, and the two must agree.
     "prices._server_usage": ("apis/* calls/recount", "`reconcile` reads usage as the gateway did"),
     "statements._charges": (
@@ -67,7 +77,7 @@ def public_sdk_only(source: Source) -> Iterator[Finding]:
 
 def covers(name: str, pattern: str, path: str, used: str) -> bool:
     """Whether the exception for `name` in the modules `pattern` allows a file's use of a name."""
-    module = path.split("/", 2)[2].removesuffix(".py")
+    module = "/".join(module_parts(path)[1:])
     return f"{used}.".startswith(f"{name}.") and fnmatch(module, pattern)
 
 

@@ -15,12 +15,10 @@ from typing import Final
 # Top-level directories are listed explicitly, to skip virtual environments and build output.
 DIRECTORIES: Final = (
     ".ci",
-    "admin",
-    "bridge",
+    "apps",
+    "cli",
     "client",
     "cluster",
-    "console",
-    "gateway",
     "core",
     "docs",
     "ledger",
@@ -30,12 +28,12 @@ DIRECTORIES: Final = (
     "tests",
 )
 PACKAGE_DIRECTORIES: Final = (
-    "admin",
-    "bridge",
+    "apps/bridge",
+    "apps/console",
+    "apps/gateway",
+    "cli",
     "client",
     "cluster",
-    "console",
-    "gateway",
     "ledger",
     "loadtests",
     "node",
@@ -78,9 +76,10 @@ class Source:
 
     @property
     def package(self) -> str:
-        """The name below the first directory: `tallystick_node` in `node/tallystick_node/x.py`."""
-        parts = self.path.split("/")
-        return parts[1] if parts[0] in PACKAGE_DIRECTORIES and len(parts) > 2 else ""
+        """The top-level package: `tallystick_node` for `node/tallystick_node/x.py`."""
+        is_packaged = any(self.path.startswith(f"{each}/") for each in PACKAGE_DIRECTORIES)
+        parts = module_parts(self.path)
+        return parts[0] if is_packaged and len(parts) > 1 else ""
 
     def nodes(self) -> tuple[ast.AST, ...]:
         return _nodes(self.text, self.path)
@@ -107,6 +106,11 @@ Rule = Callable[[Source], Iterator[Finding]]
 def _nodes(text: str, path: str) -> tuple[ast.AST, ...]:
     """Returns all nodes of a module's syntax tree. The walk costs more than the rules do."""
     return tuple(ast.walk(ast.parse(text, filename=path)))
+
+
+def module_parts(path: str) -> list[str]:
+    """Returns the parts of the name under which the file at `path` is imported."""
+    return path.removeprefix("apps/").removesuffix(".py").split("/")[1:]
 
 
 def matches(path: str, patterns: tuple[str, ...]) -> bool:

@@ -13,9 +13,6 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.commands.status import compare_digests
-from tallystick.cli.support.output import Report, Table
-from tallystick.cli.support.progress import progress
 from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
 from tallystick.profile import FILE_NAME, PATH_VARIABLE, find_profile, write_profile
@@ -23,6 +20,9 @@ from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_admin.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_admin.node_status import STATUS_TIMEOUT_S
+from tallystick_cli.commands.status import compare_digests
+from tallystick_cli.support.output import Report, Table
+from tallystick_cli.support.progress import progress
 from tallystick_cluster import manage
 from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import (

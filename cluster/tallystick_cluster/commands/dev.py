@@ -9,11 +9,11 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import validate_settings
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.errors import ClusterError
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster import manage
 from tallystick_cluster.dev import console, demo_gateway, sample_clock
 from tallystick_cluster.dev import directory as place

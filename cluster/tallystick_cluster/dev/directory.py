@@ -27,8 +27,6 @@ from tallystick import (
     read_key_file,
     write_key_file,
 )
-from tallystick.cli.commands.marketplace import apply_plan
-from tallystick.cli.support.options import session
 from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.marketplace import JOURNAL_SUFFIX, MARKET, PLAN_FILE, TREASURY, Journal, Plan
@@ -36,6 +34,8 @@ from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.address_book import load_book
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_cli.commands.marketplace import apply_plan
+from tallystick_cli.support.options import session
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
 from tallystick_cluster.port_reassignment import reassign_taken_ports

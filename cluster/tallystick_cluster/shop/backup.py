@@ -14,12 +14,12 @@ from tallystick import (
     new_key_file,
     write_key_file,
 )
-from tallystick.cli.support.formatting import moment
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import load_book
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.errors import ClusterError
+from tallystick_cli.support.formatting import moment
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Progress, Shop, ShopState

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Final
 
 from tallystick import Client, TallystickError
-from tallystick.cli.support.options import Options
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import locked
 from tallystick_admin.backup import MIB
 from tallystick_admin.commands.backup_follow import Follower
+from tallystick_cli.support.options import Options
 from tallystick_cluster.shop import contents, limits, rollback
 from tallystick_cluster.shop.backup import ERRORS, describe_error
 from tallystick_cluster.shop.backup_files import CopyHeader

@@ -13,10 +13,10 @@ from functools import cached_property
 import typer
 
 from tallystick import ConfigurationError
-from tallystick.cli.support.formatting import moment
-from tallystick.cli.support.output import CommandFailed
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import write_text
+from tallystick_cli.support.formatting import moment
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster.shop import limits, rollback
 from tallystick_cluster.shop.backup_files import BackupFiles, Heartbeat
 from tallystick_cluster.shop.directory import Progress, Shop

@@ -9,7 +9,6 @@ from pathlib import Path
 import typer
 
 from tallystick import Client, ConfigurationError, InvalidArgument, TallystickError
-from tallystick.cli.support.output import CommandFailed
 from tallystick.environment import MACHINE
 from tallystick.texts.members_files import read_kept
 from tallystick_admin.commands.addresses import parse_port
@@ -17,6 +16,7 @@ from tallystick_admin.commands.join_steps import require_place
 from tallystick_admin.commands.move import move
 from tallystick_admin.errors import ClusterError, NodeFailedError
 from tallystick_admin.node_status import POLL_S, all_statuses
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster import manage
 from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import HOST, ClusterLayout

@@ -22,10 +22,6 @@ from pathlib import Path
 import typer
 
 from tallystick import ConfigurationError, TallystickError
-from tallystick.cli.support.formatting import moment
-from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import CommandFailed
-from tallystick.cli.support.progress import progress
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin import pki
@@ -37,6 +33,10 @@ from tallystick_admin.restore.advice import alternatives, next_step
 from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
 from tallystick_admin.restore.outlook import FORK_WARNING, describe_replacement
 from tallystick_admin.restore.plan import End, Stage, furthest_end, is_history, may_have_forked
+from tallystick_cli.support.formatting import moment
+from tallystick_cli.support.options import Options
+from tallystick_cli.support.output import CommandFailed
+from tallystick_cli.support.progress import progress
 from tallystick_cluster import manage
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.port_reassignment import reassign_taken_ports

@@ -15,9 +15,9 @@ from functools import partial
 from typing import Final, TypeVar
 
 from tallystick import AsyncClient, ConfigurationError, TallystickError
-from tallystick.cli.support.output import CommandFailed
 from tallystick.environment import MACHINE
 from tallystick_admin.errors import NodeFailedError
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, write_client_profile
 from tallystick_cluster.shop import backup, contents, limits, node_problems, nodes, rollback, setup

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
+from tallystick_cli.support.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_demo import options as place

@@ -5,7 +5,7 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from tests.client.cli.command_line import cluster, market, run
+from tests.cli.commands.command_line import cluster, market, run
 
 from tallystick import AmbiguousKeyWarning, Client, InvalidArgument, ReferenceUsed, reference_number
 from tallystick.building.references import key_number

@@ -92,7 +92,7 @@ def test_node_commands_need_only_the_node_extra() -> None:
     program = (
         "import sys\n"
         "sys.modules |= dict.fromkeys(('psutil', 'aiohttp', 'starlette', 'uvicorn'))\n"
-        "from tallystick.cli.command_table import entries, load\n"
+        "from tallystick_cli.command_table import entries, load\n"
         "names = [name for name, each in entries().items() if each.extra == 'node']\n"
         "assert 'node' in names\n"
         "for name in names: load(name)"

@@ -9,8 +9,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import run  # noqa: F401 - a fixture
-from tests.gateway import processes
+from tests.apps.gateway import processes
+from tests.cli.commands.command_line import run  # noqa: F401 - a fixture
 
 from tallystick import (
     AsyncClient,

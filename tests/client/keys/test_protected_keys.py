@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import run  # noqa: F401 - a fixture
+from tests.cli.commands.command_line import run  # noqa: F401 - a fixture
 
 from tallystick import ConfigurationError, KeyFile, SigningKey, read_key_file, write_key_file
 from tallystick.keys import protected

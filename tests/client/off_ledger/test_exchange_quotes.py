@@ -1,8 +1,8 @@
 """Exchange quotes: signed and parsed off the ledger, and used once or repeatedly."""
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, run
-from tests.client.cli.command_line import market as market_of_cli
+from tests.cli.commands.command_line import Run, cluster, run
+from tests.cli.commands.command_line import market as market_of_cli
 from tests.client.conftest import Market
 from tests.client.fake_node import OPERATOR
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tallystick import cli
-from tallystick.cli.support.price_options import model_notes
 from tallystick.prices import Dialect, Reading, Usage, bundled_book
+from tallystick_cli.support.price_options import model_notes
 
 Run = Callable[..., tuple[int, str, str]]
 
@@ -28,7 +28,7 @@ _imported_once = functools.cache(bundled_book)
 
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    monkeypatch.setattr("tallystick.cli.support.price_options.bundled_book", _imported_once)
+    monkeypatch.setattr("tallystick_cli.support.price_options.bundled_book", _imported_once)
 
     def run_command(*arguments: str) -> tuple[int, str, str]:
         monkeypatch.setattr(sys, "argv", ["tallystick", "prices", *arguments])

@@ -9,11 +9,11 @@ import pytest
 from tests.external.usage_samples import EXPECTED, READ
 from tests.manual import section
 
-from tallystick.cli.commands.prices import app
 from tallystick.prices import Action, PriceCatalog, import_book, parse_usage
 from tallystick.prices.genai_prices_import import meter_of
 from tallystick.prices.litellm_fields import Field, classify
 from tallystick.prices.meters import BY_LABEL
+from tallystick_cli.commands.prices import app
 
 pytestmark = pytest.mark.thorough
 

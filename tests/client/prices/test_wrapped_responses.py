@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tallystick.cli.support.price_options import read_answer
 from tallystick.prices import PriceCatalog, UsageRefused, join_events, read_usage
 from tallystick.prices.errors import UsageReason
+from tallystick_cli.support.price_options import read_answer
 
 Body = dict[str, Any]
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import ACME, Run, cluster, market, run
+from tests.cli.commands.command_line import ACME, Run, cluster, market, run
 
 from tallystick import Client, errors
 from tallystick.prices import open_book

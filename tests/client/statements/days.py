@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from tests.admin.backup_commands import Run, burn
+from tests.cli.admin.backup_commands import Run, burn
 from tests.cluster.nodes import Nodes
 
 from tallystick.environment import MACHINE

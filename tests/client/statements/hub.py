@@ -8,8 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from tallystick import Client
-from tallystick.cli.support.address_book import load_book
 from tallystick.statements.commission import FEE_METER, FEE_MODEL
+from tallystick_cli.support.address_book import load_book
 from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import CaptureSource, NameKind, Overrun, Price, ServedUsage
 

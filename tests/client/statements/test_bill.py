@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, at_once, cluster, run
+from tests.cli.commands.command_line import Run, at_once, cluster, run
 
 from tallystick.texts.address_book import load_book
 

@@ -18,7 +18,7 @@ from unittest.mock import patch
 import duckdb
 import pytest
 
-from tallystick.cli import main
+from tallystick_cli import main
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
 

@@ -4,12 +4,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tallystick.cli.commands.statement import BREAKDOWNS, _referenced_names, _statement_rows
-from tallystick.cli.support.record_descriptions import Names
-from tallystick.cli.support.report_period import resolve_name_ids
 from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
 from tallystick.texts.address_book import AccountEntry, AddressBook
+from tallystick_cli.commands.statement import BREAKDOWNS, _referenced_names, _statement_rows
+from tallystick_cli.support.record_descriptions import Names
+from tallystick_cli.support.report_period import resolve_name_ids
 from tallystick_ledger.ids import (
     AccountId,
     NameId,

@@ -6,7 +6,7 @@ import time
 from dataclasses import replace
 
 import pytest
-from tests.client.cli.command_line import cluster, market, run
+from tests.cli.commands.command_line import cluster, market, run
 from tests.client.real_cluster import layout
 from tests.client.statements.hub import Hub
 from tests.client.statements.reconciling import RECONCILE, found, hub

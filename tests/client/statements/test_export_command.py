@@ -11,15 +11,15 @@ import pytest
 from tests.client.statements.histories import Told, random_ledger
 from tests.client.statements.projections import project
 
-from tallystick.cli.commands.export import Format, _ExportJob, _ProviderNames
-from tallystick.cli.support.address_book import AddressBook
-from tallystick.cli.support.report_period import Period, parse_period
-from tallystick.cli.support.session import UnitFormat
 from tallystick.errors import InvalidArgument
 from tallystick.reading.price_comparison import RegisteredName
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.table import Reader
 from tallystick.texts.timestamps import LAST_NS
+from tallystick_cli.commands.export import Format, _ExportJob, _ProviderNames
+from tallystick_cli.support.address_book import AddressBook
+from tallystick_cli.support.report_period import Period, parse_period
+from tallystick_cli.support.session import UnitFormat
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId
 from tallystick_ledger.records import NameKind
 

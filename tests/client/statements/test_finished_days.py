@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 from pyarrow import parquet
-from tests.admin.backup_commands import run
+from tests.cli.admin.backup_commands import run
 from tests.client.statements.days import Seller, nodes
 
-from tallystick.cli.commands.export import Format, _open_store
-from tallystick.cli.support.report_period import parse_period
 from tallystick.errors import InvalidArgument
 from tallystick.statements import _finished_days
+from tallystick_cli.commands.export import Format, _open_store
+from tallystick_cli.support.report_period import parse_period
 
 __all__ = ["nodes", "run"]  # fixtures
 

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, run
+from tests.cli.commands.command_line import Run, cluster, run
 
 __all__ = ["cluster", "run"]  # fixtures
 

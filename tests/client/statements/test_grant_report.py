@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from tests.client.cli.command_line import Ran, Run, run
+from tests.cli.commands.command_line import Ran, Run, run
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready

@@ -5,16 +5,16 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, at_once, cluster, run
+from tests.cli.commands.command_line import Run, at_once, cluster, run
 
 from tallystick import Client
-from tallystick.cli.support.report_period import FILE_NAME
 from tallystick.errors import AccessDenied, ConnectionFailed
 from tallystick.profile import find_profile
 from tallystick.statements import projection_sync, reports
 from tallystick.statements.reports import Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.address_book import load_book
+from tallystick_cli.support.report_period import FILE_NAME
 
 __all__ = ["at_once", "cluster", "run"]  # fixtures
 

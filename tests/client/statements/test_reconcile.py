@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from tests.client.cli.command_line import cluster, market, run
+from tests.cli.commands.command_line import cluster, market, run
 from tests.client.statements.hub import NO_CARD, PRICES
 from tests.client.statements.reconciling import RECONCILE, found, hub
 

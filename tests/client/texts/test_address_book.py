@@ -5,17 +5,17 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, run
+from tests.cli.commands.command_line import Run, cluster, run
 from tests.client.fake_node import FakeCluster
 
-from tallystick.cli.support.address_book import (
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick_cli.support.address_book import (
     AccountEntry,
     AddressBook,
     UnitEntry,
     load_book,
     require_name,
 )
-from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 
 __all__ = ["cluster", "run"]  # fixtures

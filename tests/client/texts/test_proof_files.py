@@ -6,12 +6,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, run
+from tests.cli.commands.command_line import Run, run
 from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, note, receipt
 
-from tallystick.cli.support.address_book import FILE_NAME as BOOK
-from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick.texts.proof_files import parse_sent
+from tallystick_cli.support.address_book import FILE_NAME as BOOK
+from tallystick_cli.support.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.ids import UnitId
 from tallystick_ledger.proofs.receipts import SignedReceipt

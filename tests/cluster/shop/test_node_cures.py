@@ -6,11 +6,11 @@ from datetime import UTC, datetime
 
 import pytest
 from anyio.from_thread import start_blocking_portal
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.monitoring.cures import cured, words_of
+from tests.apps.gateway.monitoring.webhook_receiver import SECRET, Receiver
 from tests.cluster.shifted_shop import DAY_S, ShiftedShop
 from tests.cluster.shop_guide import invoke
-from tests.console.conftest import eventually
-from tests.gateway.monitoring.cures import cured, words_of
-from tests.gateway.monitoring.webhook_receiver import SECRET, Receiver
 
 from tallystick import Client, SigningKey
 from tallystick_cluster.layout import free_addresses

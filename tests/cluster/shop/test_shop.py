@@ -7,12 +7,12 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
+from tests.apps.console.actions import sell
+from tests.apps.console.browsing import Visitor, tile
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.fake_vendor import running_vendor
+from tests.apps.gateway.monitoring.cures import cured, words_of
 from tests.cluster.shop_guide import Guide, Host, invoke, model  # noqa: F401
-from tests.console.actions import sell
-from tests.console.browsing import Visitor, tile
-from tests.console.conftest import eventually
-from tests.gateway.fake_vendor import running_vendor
-from tests.gateway.monitoring.cures import cured, words_of
 
 from tallystick import ConfigurationError
 from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses

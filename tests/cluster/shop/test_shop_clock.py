@@ -8,8 +8,8 @@ from contextlib import closing
 from itertools import islice
 
 import pytest
+from tests.apps.console.conftest import eventually
 from tests.cluster.shifted_shop import DAY_S, ShiftedShop
-from tests.console.conftest import eventually
 
 from tallystick import Client, ReferenceUsed
 from tallystick_cluster.certificate_dates import read_validities

@@ -9,8 +9,8 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
+from tests.apps.console.conftest import eventually
 from tests.cluster.saved_shop import contents_of, copy
-from tests.console.conftest import eventually
 
 from tallystick_admin import pki
 from tallystick_admin.restore.outlook import FORK_WARNING

@@ -20,13 +20,13 @@ from unittest.mock import Mock
 
 import pytest
 from nacl.exceptions import CryptoError
+from tests.apps.console.conftest import eventually
+from tests.apps.gateway.monitoring.cures import cured, words_of
 from tests.cluster.saved_shop import contents_of, copy
 from tests.cluster.shop_guide import DOCS
-from tests.console.conftest import eventually
-from tests.gateway.monitoring.cures import cured, words_of
 
 from tallystick import SigningKey
-from tallystick.cli.support.formatting import moment
+from tallystick_cli.support.formatting import moment
 from tallystick_cluster.commands import shop as command
 from tallystick_cluster.interrupts import signal_handler
 from tallystick_cluster.manage import kill_node, process_of

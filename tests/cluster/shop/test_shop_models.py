@@ -3,7 +3,7 @@
 import io
 
 import pytest
-from tests.gateway.fake_vendor import running_vendor
+from tests.apps.gateway.fake_vendor import running_vendor
 
 from tallystick_cluster.shop import models
 from tallystick_gateway import Route

@@ -1,4 +1,4 @@
-"""Two receipts prove a cross-ledger payment only if they match. See also tests/admin."""
+"""Two receipts prove a cross-ledger payment only if they match. See also tests/cli/admin."""
 
 from dataclasses import replace
 from types import SimpleNamespace

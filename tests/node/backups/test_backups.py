@@ -22,14 +22,14 @@ from tests.node.backups.in_process import audited, decided, pay, run
 from tests.node.history_tools import client_of, new_market, node_at
 
 from tallystick import AccessDenied, InsufficientFunds, InvalidArgument, Signer, SigningKey
-from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import CommandFailed
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_admin import backup as backing_up
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
+from tallystick_cli.support.options import Options
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster.layout import create_cluster, free_addresses
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import operator_principal

@@ -25,8 +25,8 @@ from tests.released.programs import RELEASES, TODAY, python_sources
 from typer.testing import CliRunner
 
 from tallystick import PrincipalType, Scope, SigningKey
-from tallystick.cli import app
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_cli import app
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore

@@ -13,14 +13,14 @@ from tests.node import history_tools
 from tests.node.backups.in_process import decided
 from tests.node.history_tools import client_of, new_market, node_at
 
-from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_admin.restore import ledger as module
+from tallystick_cli.support.options import Options
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey

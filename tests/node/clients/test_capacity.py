@@ -6,7 +6,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from tests.client.cli.command_line import run
+from tests.cli.commands.command_line import run
 from tests.node.history_tools import new_market, node_at, pay
 
 from tallystick import AsyncClient, Scope, Signer, SigningKey, errors

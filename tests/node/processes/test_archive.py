@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from tests.admin.backup_commands import Shop, client_of
+from tests.cli.admin.backup_commands import Shop, client_of
 from tests.cluster.archiving import AUDITOR, DAY_S, metric, publish, wait_for
 from tests.cluster.nodes import Nodes, nodes_in, until
 from tests.earlier_clock import earlier_clock

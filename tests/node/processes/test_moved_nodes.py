@@ -8,7 +8,7 @@ from tests.cluster.nodes import Nodes, is_connected, until, without_entry
 from tests.node.store_tools import break_payload
 from typer.testing import CliRunner
 
-from tallystick.cli import app
+from tallystick_cli import app
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import stop_nodes
 from tallystick_node.admin.repair import repair

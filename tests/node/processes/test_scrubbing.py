@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.admin.backup_commands import Shop, client_of
+from tests.cli.admin.backup_commands import Shop, client_of
 from tests.cluster.nodes import Nodes, nodes_in, until
 
 from tallystick import ConnectionFailed

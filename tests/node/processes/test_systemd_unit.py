@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from tallystick.cli import app
+from tallystick_cli import app
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.fatal_errors import ExitCode
 

@@ -16,9 +16,9 @@ from tests.node.history_tools import node_at
 from typer.testing import CliRunner
 
 from tallystick import Client, Scope, Signer, SigningKey
-from tallystick.cli import app
 from tallystick.errors import TallystickError
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_cli import app
 from tallystick_ledger.records import Authority, AuthorityOperation
 from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.admin.key_backup import back_up_keys

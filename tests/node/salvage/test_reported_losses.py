@@ -9,7 +9,7 @@ from tests.node.backups.fake_ledger import FakeLedger, short_epochs  # noqa: F40
 from tests.node.salvage.small_ledger import ARCHIVE, attempt, remove, run
 from typer.testing import CliRunner
 
-from tallystick.cli import app
+from tallystick_cli import app
 from tallystick_node.epochs.lost_history import LOST_FILE, LostHistory
 
 CHECK = "restore archive"

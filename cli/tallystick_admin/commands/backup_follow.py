@@ -1,0 +1,99 @@
+"""The loop of `tallystick backup --follow`."""
+
+import signal
+import time
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import Final
+
+import typer
+
+from tallystick import Client
+from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
+from tallystick.texts.escaping import for_terminal
+from tallystick_admin.archiving import Scrubber, collect_signatures, extend_archive
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_cli.support.options import Options
+from tallystick_cli.support.progress import progress
+from tallystick_node.backups.archiver import Archiver
+from tallystick_node.backups.files import Backup
+from tallystick_node.errors import NodeError
+from tallystick_node.process_setup import processor_count
+from tallystick_node.throttle import Throttle
+
+# The limit for building epochs, and again for scrubbing, so that copying resumes within a minute.
+_WORK_S: Final = 10.0
+
+
+@dataclass
+class Follower:
+    """Keeps an archive up to date, and prints a line whenever an epoch is written or signed."""
+
+    options: Options
+    backup: Backup
+    pace: Throttle
+    quorum: int | None
+    every_s: float
+
+    def __post_init__(self) -> None:
+        self._archiver = Archiver(self.backup, threads=processor_count())
+        self._scrubber = Scrubber(self.backup)
+        self._shown: tuple[int, int] | None = None
+        self._has_failed = False  # and the audit has not caught up since
+
+    def run(self) -> None:
+        """Runs until SIGINT or SIGTERM, which are safe at any point.
+
+        Raises:
+            AccessDenied, ConfigurationError, LedgerForked: Trying again would not help.
+        """
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        with suppress(KeyboardInterrupt), closing(self._archiver):
+            while True:
+                # After a failure, the profile and the nodes may have changed.
+                with self.options.session() as opened:
+                    try:
+                        while True:
+                            time.sleep(self._round(opened.client))
+                    except (AccessDenied, ConfigurationError, LedgerForked):
+                        raise
+                    except TallystickError as error:
+                        _warn(f"retrying in {self.every_s:g} s: {error.details}")
+                    except (NodeError, OSError) as error:
+                        _warn(f"retrying in {self.every_s:g} s: {error_text(error)}")
+                self._has_failed = True
+                time.sleep(self.every_s)
+
+    def _round(self, client: Client) -> float:
+        """Does one round, and returns the pause before the next."""
+        backup, next_s = self.backup, time.monotonic() + self.every_s
+        with progress("copying the log") as advance:
+            complaints, is_done = extend_archive(
+                client,
+                backup,
+                self._archiver,
+                self.pace,
+                quorum=self.quorum,
+                within_s=_WORK_S,
+                on_copied=advance,
+            )
+        for complaint in complaints:
+            _warn(f"switched to another node: {complaint}")
+        signed, epochs = collect_signatures(client, backup), len(backup.epochs.summaries)
+        if self._shown != (epochs, signed):
+            self._shown, last = (epochs, signed), backup.contents.next_sequence - 1
+            self.options.report(
+                {"last_sequence": last, "epochs": epochs, "signed_epoch": signed},
+                f"Complete up to record {last:,}. Epochs: {epochs:,} written, {signed:,} signed.",
+            )
+        self._scrubber.work(_WORK_S)
+        self._has_failed &= not is_done
+        if self._scrubber.damage is not None:
+            _warn(f"the backup is damaged: {self._scrubber.damage}")
+        elif not self._has_failed:  # without reports, the alert for an old backup fires
+            client.proofs.report_backup()
+        return max(0.0, next_s - time.monotonic()) if is_done else 0.0
+
+
+def _warn(text: str) -> None:
+    typer.echo(f"tallystick: {for_terminal(text)}", err=True)

@@ -1,0 +1,140 @@
+"""The steps that joining, moving and rekeying a node share: its keys, join file and directory."""
+
+import os
+import time
+from dataclasses import replace
+from pathlib import Path
+
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.texts.text_files import read_text, write_text
+from tallystick_admin import pki
+from tallystick_admin.agreed_membership import (
+    agreed_membership,
+    require_proof,
+)
+from tallystick_admin.commands.addresses import (
+    NodeAddresses,
+    read_place,
+    settings,
+)
+from tallystick_admin.founder_profile import ProfileFiles, try_write_profile
+from tallystick_cli.support.provider_proofs import parse_proofs
+from tallystick_cli.support.session import Session
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.join import (
+    JOINING_FILE,
+    JoinFile,
+)
+from tallystick_node.config import CONFIG_FILE
+from tallystick_node.peers.identity import (
+    CERTIFICATE_FILE,
+    COSIGNER_SEED_FILE,
+    IDENTITY_DIRECTORY,
+    LEDGER_SEED_FILE,
+    create_seeds,
+    initialise,
+    transport_identity,
+)
+
+
+def make_keys(
+    file: JoinFile, directory: Path, place: NodeAddresses, operation: NodeOperation
+) -> JoinFile:
+    """Creates a node's keys and returns the join file with its membership record.
+
+    The keys go to `identity/` in `directory`. `operation` is INVITE for a new node, or else CHANGE.
+    """
+    credentials = pki.create_certificate_request(
+        file.raft_id, authorities=file.authorities, now_ns=time.time_ns()
+    )
+    pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
+    create_seeds(directory)
+    return with_proposal(file, directory, place, operation)
+
+
+def with_proposal(
+    file: JoinFile, directory: Path, place: NodeAddresses, operation: NodeOperation
+) -> JoinFile:
+    """Returns the join file with a membership record for `place` and the keys in `directory`."""
+    keys = directory / IDENTITY_DIRECTORY
+    certificate = (keys / CERTIFICATE_FILE).read_bytes()
+    ledger_key, cosigner_key = (
+        SigningKey((keys / name).read_bytes()) for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE)
+    )
+    details = NodeDetails.prove(
+        file.genesis.ledger_id,
+        file.raft_id,
+        transport_identity(certificate),
+        (ledger_key, cosigner_key),
+        f"{place.peer} {place.client}",
+    )
+    role = NodeRole.VOTER if operation is NodeOperation.INVITE else None
+    order = Node(operation, file.raft_id, role, details)
+    return replace(file, order=order.encode(os.urandom(order.nonce_bytes)), certificate=certificate)
+
+
+def initialise_joining(file: JoinFile, directory: Path) -> None:
+    """Creates the store and settings of a joining node, whose keys are in `directory`."""
+    initialise(directory, file.genesis.encode(), file.raft_id, nodes=file.nodes_with_invitee)
+    write_text(directory / JOINING_FILE, file.text)
+    write_text(directory / CONFIG_FILE, settings(file.raft_id, _places(file)))
+
+
+def write_joining_profile(file: JoinFile, directory: Path, key_file: str | None) -> Path | None:
+    """Writes a joining provider's client profile, and returns its folder."""
+    endpoints = tuple(each.client for each in _places(file).values())
+    if len(endpoints) == 2:  # the only voter cannot be confirmed by a node that has not joined yet
+        endpoints = endpoints[:1]
+    own = ProfileFiles(
+        file.genesis.encode(), file.authorities, endpoints, parse_proofs(file.providers)
+    )
+    return try_write_profile(own, directory, key_file)
+
+
+def _places(file: JoinFile) -> dict[int, NodeAddresses]:
+    """Returns the addresses of the other nodes, as far as they are known, and then its own."""
+    peers = Membership.from_rows(file.genesis, file.nodes).peers(file.raft_id).values()
+    peer, client, *_ = file.details.addresses.split(" ")
+    others = {
+        x.raft_id: NodeAddresses(x.client_address, x.peer_address) for x in peers if x.peer_address
+    }
+    return others | {file.raft_id: NodeAddresses(client, peer)}
+
+
+def load_ledger_info(
+    opened: Session, *, to_change: bool = True
+) -> tuple[Genesis, bytes, Membership]:
+    """Returns the ledger's genesis, current CA certificates and verified membership."""
+    genesis, authorities = opened.client.genesis, opened.client.proofs.authorities()
+    if genesis is None or authorities is None:
+        raise ConfigurationError(
+            "The profile lacks a genesis file or a TLS certificate authority, and both are "
+            "required.",
+            advice="Add the `genesis` and `ca` settings to the profile.",
+        )
+    membership = agreed_membership(
+        genesis, authorities, opened.client.endpoints, to_change=to_change
+    )
+    require_proof(opened.client, membership)
+    return genesis, authorities, membership
+
+
+def require_place(host: str) -> NodeAddresses:
+    """Parses a node's `--host` option, or raises `InvalidArgument`."""
+    place = read_place(host)
+    if place is None:
+        raise InvalidArgument(
+            f"Invalid host: {host!r}.",
+            advice="Expected a host name such as node4.example.org, or HOST:CLIENT_PORT:PEER_PORT.",
+        )
+    return place
+
+
+def read_join_file(path: Path) -> JoinFile:
+    """Reads a join file, or raises `JoiningError` if it is corrupt or has expired."""
+    found = JoinFile.parse(read_text(path, error_type=InvalidArgument))
+    found.require_time(time.time_ns())
+    return found

@@ -1,0 +1,406 @@
+"""`tallystick prepare`: creates everything that a new ledger needs to run on several hosts.
+
+    DIR/tallystick.toml     the operator's profile, with ca.pem, genesis.bin and keys/operator.key
+    DIR/authority/          the certificate authority
+    DIR/node-N.zip          one bundle per host, for `node install` (bundles.py)
+    DIR/keep/node-N/        the key backup of each node whose keys were generated here
+    DIR/client/             a profile without secrets, for other clients
+    DIR/ports.txt           the ports to open in firewalls
+
+The files are built in a temporary folder and moved into place at the end, so a failed run leaves
+nothing behind.
+"""
+
+import os
+import re
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import existing_or_new
+from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.texts.text_files import write_text
+from tallystick_admin import pki
+from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest, prove_provider
+from tallystick_admin.commands.addresses import (
+    CLIENT_PORT,
+    METRICS_HOST,
+    NodeAddresses,
+    node_ports,
+    parse_host,
+    parse_port,
+    read_place,
+    settings,
+)
+from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.commands.genesis import ORIGIN, operator_data, operator_facts, operator_key
+from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_admin.genesis_parameters import DEFAULT_REFERENCE_DAYS, GenesisParameters
+from tallystick_cli.support.options import JsonOption
+from tallystick_cli.support.output import Report, Table
+from tallystick_cli.support.provider_proofs import save_proofs
+from tallystick_cli.support.providers import provider_name
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.rules import DEFAULT
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES
+from tallystick_node.config import CONFIG_FILE
+from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
+from tallystick_node.peers.identity import GENESIS_FILE
+
+app = typer.Typer()
+
+_PORTS_FILE: Final = "ports.txt"
+_WITH_PORT: Final = re.compile(r"(?P<host>.+):(?P<port>[0-9]+)")
+_OPEN_TO: Final = {
+    "client": "clients",
+    "direct": "clients (optional; map it to the same port)",
+    "peer": "the other nodes",
+    "metrics": "Prometheus",
+}
+
+_Hosts = Annotated[
+    list[str],
+    typer.Option(
+        "--host",
+        help="Address at which the other nodes reach a node, as node1.example.org or "
+        "HOST:CLIENT_PORT:PEER_PORT. Repeat it for each node; the first is node 1.",
+    ),
+]
+_Public = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--public",
+        help="Address that clients use instead, as HOST or HOST:PORT. Give one for each node "
+        "behind NAT, or a single one for a load balancer.",
+    ),
+]
+_Requests = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--request",
+        help="File from `tallystick node request`, for a node that has its own keys. An "
+        "operator key in it becomes an operator of the ledger. Repeatable.",
+    ),
+]
+_Quorum = Annotated[
+    int | None,
+    typer.Option(
+        help="Number of operators that must sign ledger-wide changes. Default: 1. Required if a "
+        "request names an operator key."
+    ),
+]
+_Operators = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--operator", help="Key file or hex public key of an additional operator. Repeatable."
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class _ValidatedOptions:
+    """The validated options. `public` has each node's address for clients."""
+
+    places: Mapping[int, NodeAddresses]
+    public: Mapping[int, str]
+    requests: Mapping[int, KeyRequest]
+    metrics_host: str
+    terms: GenesisParameters
+
+    @property
+    def requested_operators(self) -> dict[PublicKey, int]:
+        """The operator keys that the requests name, each with the ID of its founder's node."""
+        requests = sorted(self.requests.items())
+        return {each.operator_key: raft_id for raft_id, each in requests if each.operator_key}
+
+    @property
+    def own_node(self) -> int | None:
+        """The node of the founder who prepares the ledger, if all others have sent requests."""
+        own = self.places.keys() - self.requests.keys()
+        return min(own) if self.requests and len(own) == 1 else None
+
+    @property
+    def needs_operator_key(self) -> bool:
+        """False if every founder has its own, because the preparing founder would then have two."""
+        return len(self.requested_operators) < len(self.places)
+
+
+@app.command()
+def prepare(
+    directory: Annotated[
+        Path, typer.Argument(help="Directory to write. It must be empty or missing.")
+    ],
+    hosts: _Hosts,
+    public: _Public = None,
+    requests: _Requests = None,
+    operators: _Operators = None,
+    quorum: _Quorum = None,
+    origin: Annotated[
+        str, typer.Option(help="Public name of the ledger, using the characters a-z 0-9 . - /")
+    ] = ORIGIN,
+    metrics_host: Annotated[
+        str, typer.Option(help="Address on which nodes serve metrics. 0.0.0.0 is all interfaces.")
+    ] = METRICS_HOST,
+    reference_days: ReferenceDaysOption = None,
+    rules: RulesOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Prepare a new ledger for several hosts.
+
+    Writes a bundle for each host, the operator's key and profile, a certificate authority, a client
+    profile and the list of ports.
+    """
+    places = {number: _parse_node_address("--host", each) for number, each in enumerate(hosts, 1)}
+    terms = GenesisParameters(
+        origin=origin,
+        operators=tuple(map(operator_key, operators or ())),
+        operator_quorum=1 if quorum is None else quorum,
+        rules_version=rules or DEFAULT,
+        reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
+    )
+    plan = _ValidatedOptions(
+        places,
+        _public_addresses(public or (), places),
+        _read_requests(requests or (), len(places)),
+        _parse_node_address(
+            "--metrics-host", metrics_host, f"{metrics_host}:1:1"
+        ).client.rpartition(":")[0],
+        terms,
+    )
+    _check_addresses(plan)
+    if quorum is None and plan.requested_operators:
+        raise InvalidArgument(
+            f"The request of node {min(plan.requested_operators.values())} names an operator key, "
+            "which could control the ledger alone.",
+            advice="To accept it, pass --quorum with the number of operators that must agree.",
+        )
+    with command_errors(directory):
+        if not is_unused(directory):
+            raise InvalidArgument(
+                f"{directory} is not empty.", advice="Choose a new directory for each ledger."
+            )
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=directory) as unfinished:
+            try:
+                bundles = _write(Path(unfinished), plan)
+            except LedgerError as error:
+                raise InvalidArgument(f"Invalid genesis: {error}.") from error
+            for each in list(Path(unfinished).iterdir()):
+                each.rename(directory / each.name)
+        sync_directory(directory)
+    _build_report(directory, plan, bundles).print(as_json=as_json)
+
+
+def _parse_node_address(option: str, text: str, full_form: str = "") -> NodeAddresses:
+    """Parses an option's value, or its `full_form` as HOST:CLIENT_PORT:PEER_PORT."""
+    place = read_place(full_form or text)
+    if place is None:
+        raise InvalidArgument(
+            f"Invalid {option} value: {text!r}.",
+            advice="Expected a host name, an IPv4 address or an IPv6 address in brackets, and "
+            "ports from 1 to 65535 in the form that --help shows.",
+        )
+    return place
+
+
+def _public_addresses(texts: Sequence[str], places: Mapping[int, NodeAddresses]) -> dict[int, str]:
+    if not texts:
+        return {raft_id: place.client for raft_id, place in places.items()}
+    addresses = []
+    for text in texts:
+        found = _WITH_PORT.fullmatch(text)
+        host, port = found.groups() if found else (text, CLIENT_PORT)
+        addresses.append(_parse_node_address("--public", text, f"{host}:{port}:{port}").client)
+    if len(addresses) == 1:
+        return dict.fromkeys(places, addresses[0])
+    if len(addresses) != len(places) or len({*map(_normalize_address, addresses)}) != len(places):
+        raise InvalidArgument(
+            f"Invalid --public values for {len(places)} nodes: {', '.join(addresses)}.",
+            advice="Give a different address for each node, or a single one for a load balancer.",
+        )
+    return dict(zip(places, addresses, strict=True))
+
+
+def _read_requests(paths: Sequence[Path], node_count: int) -> dict[int, KeyRequest]:
+    requests: dict[int, KeyRequest] = {}
+    for path in paths:
+        request = KeyRequest.read(path)
+        if request.raft_id in requests or not 1 <= request.raft_id <= node_count:
+            why = "has another request" if request.raft_id in requests else "has no --host"
+            raise InvalidArgument(
+                f"{path} is for node {request.raft_id}, which {why}.",
+                advice="A node's --raft-id is its position among the --host options.",
+            )
+        for other in requests.values():
+            if request.keys & other.keys:
+                raise InvalidArgument(
+                    f"{path} contains a key that node {other.raft_id} also uses.",
+                    advice="Each founder must run `tallystick node request` on their own host.",
+                )
+        requests[request.raft_id] = request
+    return requests
+
+
+def _normalize_address(address: str) -> tuple[str, int]:
+    return parse_host(address), parse_port(address)
+
+
+def _check_addresses(plan: _ValidatedOptions) -> None:
+    """Rejects an address that is used twice, and a name that would identify another node."""
+    used = Counter(
+        _normalize_address(each)
+        for place in plan.places.values()
+        for each in (place.client, place.peer)
+    )
+    (host, port), count = used.most_common(1)[0]
+    if count > 1:
+        raise InvalidArgument(
+            f"Port {port} of {host} is used more than once.",
+            advice="Give nodes that share a host different ports: HOST:CLIENT_PORT:PEER_PORT.",
+        )
+    for raft_id in plan.places:
+        for name in _certificate_names(plan, raft_id):
+            if pki.names_other_node(name, raft_id):
+                raise InvalidArgument(
+                    f"Node {raft_id} cannot have the host name {name}, which identifies another "
+                    "node in certificates.",
+                    advice="Reorder the --host options, or use a fully qualified name.",
+                )
+
+
+def _certificate_names(plan: _ValidatedOptions, raft_id: int) -> list[str]:
+    return [
+        *pki.DEFAULT_NAMES,
+        parse_host(plan.places[raft_id].client),
+        parse_host(plan.public[raft_id]),
+    ]
+
+
+def create_one_node_ledger(
+    directory: Path, place: NodeAddresses, terms: GenesisParameters
+) -> Bundle:
+    """Writes the operator's files of a ledger with one node, and returns that node's bundle."""
+    plan = _ValidatedOptions({1: place}, {1: place.client}, {}, METRICS_HOST, terms)
+    return _create_ledger(directory, plan)[1]
+
+
+def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
+    """Writes all files and returns the bundles. Raises `LedgerError` for an invalid genesis."""
+    bundles = _create_ledger(directory, plan)
+    for raft_id, bundle in bundles.items():
+        replace_file(_bundle_path(directory, raft_id), bundle.encode(), is_private=True)
+    client = directory / CLIENT_DIRECTORY
+    client.mkdir()
+    for name in (GENESIS_FILE, pki.CA_CERTIFICATE_FILE):
+        replace_file(client / name, (directory / name).read_bytes())
+    write_profile(client / FILE_NAME, endpoints=tuple(dict.fromkeys(plan.public.values())))
+    write_text(directory / _PORTS_FILE, _port_list(plan))
+    return bundles
+
+
+def _create_ledger(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
+    """Writes the operator's key and profile, the CA and the key backups. Returns the bundles."""
+    now_ns = time.time_ns()
+    backups = {each: directory / KEEP_DIRECTORY / pki.node_name(each) for each in plan.places}
+    requests = {
+        each: plan.requests.get(each) or KeyRequest.create(backups[each], each, now_ns)
+        for each in plan.places
+    }
+    key_file = f"{KEYS_DIRECTORY}/{OPERATOR_KEY_FILE}" if plan.needs_operator_key else None
+    own = existing_or_new(directory / key_file, "operator").key.public_key if key_file else None
+    requested = (each for each in plan.requested_operators if each not in plan.terms.operators)
+    terms = replace(plan.terms, operators=(*plan.terms.operators, *requested))
+    nodes = [each.genesis_node for each in requests.values()]
+    genesis = terms.genesis(os.urandom(32), nodes, own).encode()
+    proofs = [proof for each in requests.values() for proof in each.proofs]
+    ca = pki.make_ca(now_ns=now_ns)
+    if key_file and (own_node := plan.own_node):
+        proofs.append(prove_provider(own_node, backups[own_node], directory / key_file))
+        ca = pki.make_ca(now_ns=now_ns, cluster_name=provider_name(own_node))
+    pki.write_ca(directory / AUTHORITY_DIRECTORY, ca)
+    bundles = {}
+    for raft_id, request in requests.items():
+        files = {
+            CONFIG_FILE: settings(raft_id, plan.places, plan.metrics_host).encode(),
+            GENESIS_FILE: genesis,
+            CA_PATH: ca.certificate_pem,
+            CERTIFICATE_PATH: pki.grant_certificate(
+                ca,
+                raft_id,
+                request.certificate,
+                now_ns=now_ns,
+                names=_certificate_names(plan, raft_id),
+            ),
+        }
+        if raft_id not in plan.requests:
+            Bundle(files).unpack(backups[raft_id], *files)
+            paths = {name: backups[raft_id] / name for name in KEPT_FILES}
+            files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
+        bundles[raft_id] = Bundle(files, proofs)
+    replace_file(directory / GENESIS_FILE, genesis)
+    replace_file(directory / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
+    inside = tuple(place.client for place in plan.places.values())
+    write_profile(directory / FILE_NAME, endpoints=inside, key=key_file)
+    save_proofs(directory, proofs)
+    return bundles
+
+
+def _bundle_path(directory: Path, raft_id: int) -> Path:
+    return directory / f"{pki.node_name(raft_id)}.zip"
+
+
+def _port_list(plan: _ValidatedOptions) -> str:
+    """Returns a tab-separated table of all TCP ports and who needs to reach them."""
+    lines = ["node\thost\tTCP port\tpurpose\topen it to"]
+    for raft_id, ports in node_ports(plan.places).items():
+        address, public = plan.places[raft_id].client, plan.public[raft_id]
+        for purpose, port in asdict(ports).items():
+            who = _OPEN_TO[purpose]
+            if purpose == "client" and public != address:
+                who += f", forwarded from {public}"
+            if purpose == "metrics":
+                who += f" (listens on {plan.metrics_host})"
+            lines.append(f"{raft_id}\t{parse_host(address)}\t{port}\t{purpose}\t{who}")
+    return "\n".join(lines) + "\n"
+
+
+def _build_report(
+    directory: Path, plan: _ValidatedOptions, bundles: Mapping[int, Bundle]
+) -> Report:
+    genesis = bundles[1].genesis
+    ports, ledger_id = node_ports(plan.places), genesis.ledger_id.hex()
+    notes = {key: f"request of node {each}" for key, each in plan.requested_operators.items()}
+    given = {*plan.terms.operators, *plan.requested_operators}
+    notes |= {key: "yours" for key in genesis.operators if key not in given}
+    nodes = [
+        {
+            "raft_id": raft_id,
+            "host": parse_host(plan.places[raft_id].client),
+            "bundle": str(_bundle_path(directory, raft_id)),
+            "has_keys": bundle.has_keys,
+            "fingerprint": bundle.fingerprint,
+            "ports": asdict(ports[raft_id]),
+        }
+        for raft_id, bundle in bundles.items()
+    ]
+    rows = [
+        [str(node[key]) for key in ("raft_id", "host", "bundle", "fingerprint")] for node in nodes
+    ]
+    return Report(
+        {"directory": str(directory), "ledger_id": ledger_id, "nodes": nodes}
+        | operator_data(genesis),
+        f"Open the ports in {directory / _PORTS_FILE}. Move each bundle to its host over a secure "
+        "channel, and run `tallystick node install BUNDLE DIRECTORY` there. Keep everything in "
+        f"{directory} secret except {CLIENT_DIRECTORY}/, which is the profile for clients.",
+        [("ledger", ledger_id), *operator_facts(genesis, notes)],
+        table=Table(("node", "host", "bundle", "fingerprint"), rows),
+    )

@@ -1,0 +1,307 @@
+"""`tallystick restore`: verifies a backup and rebuilds nodes from it."""
+
+import sys
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.profile import find_key
+from tallystick.texts.escaping import for_terminal
+from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.commands.audit_start import describe_trust
+from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.restore import advice
+from tallystick_admin.restore.damage import describe_damage
+from tallystick_admin.restore.ledger import Callbacks, Outcome, Request, Verified, restore_ledger
+from tallystick_admin.restore.outlook import (
+    Lines,
+    describe_later_end,
+    describe_plan,
+    describe_replacement,
+)
+from tallystick_admin.restore.plan import Plan, Stage
+from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.genesis_file import read_genesis
+from tallystick_cli.support.options import Options
+from tallystick_cli.support.output import CommandFailed
+from tallystick_cli.support.progress import progress
+from tallystick_ledger.errors import LedgerError
+from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.errors import NodeError
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, RESTORED_FILE
+from tallystick_node.salvage.survey import Start
+
+_USED_DECISION: Final = (
+    "This decision has restored the same node before. If that ledger has run, clients will not "
+    "notice this restore: move the new directories aside, and restore all nodes with --decide "
+    "--replace."
+)
+_LACKS_CHANGE: Final = (
+    "The backup's members file lacks membership change {}, which clients need to verify the nodes. "
+    "Back up again, or pass a newer file with --members."
+)
+
+_Location = Annotated[
+    str, typer.Argument(help="Backup directory, or s3://BUCKET/PREFIX.", metavar="BACKUP")
+]
+_Nodes = Annotated[
+    list[Path] | None,
+    typer.Argument(
+        help="Node directories to rebuild. Each must contain its keys, or have them in "
+        "`keep` next to it.",
+        metavar="[NODE]...",
+    ),
+]
+_Signed = Annotated[
+    list[Path] | None,
+    typer.Option(
+        help="Saved receipt or checkpoint file, to check whether the backup contains its "
+        "records. Repeatable."
+    ),
+]
+_Decide = Annotated[
+    bool,
+    typer.Option(
+        "--decide",
+        help="Sign, as an operator, the decision to continue the ledger from this backup and "
+        "discard all later records.",
+    ),
+]
+_Absent = Annotated[
+    list[int] | None,
+    typer.Option(
+        min=1,
+        metavar="RAFT_ID",
+        help="Node that does not take part, because its keys are lost or it was never installed. "
+        "A majority of the voters must take part. Each signer names the same nodes. Repeatable.",
+    ),
+]
+_Replace = Annotated[
+    bool,
+    typer.Option(
+        "--replace",
+        help="With --decide, begin a new plan in place of one that differs or is already approved.",
+    ),
+]
+_Ended = Annotated[
+    list[Path] | None,
+    typer.Option(
+        help="Directory of a stopped node to retire permanently. If you pass all nodes, no "
+        "records can be lost and --decide is not needed."
+    ),
+]
+_Members = Annotated[
+    Path | None,
+    typer.Option(
+        help="Members file from `tallystick members save`, for checking the --signed files and "
+        "the absent nodes. Default: the one in the backup."
+    ),
+]
+_Genesis = Annotated[
+    Path | None, typer.Option(help="Trusted genesis file. Default: the one in the backup.")
+]
+_Kept = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--keep",
+        help="Key backup, or a directory of key backups, to check against the backup. If the "
+        "restore needs it, these nodes attest who the operators are, by default those in ./keep. "
+        "Repeatable.",
+    ),
+]
+
+_Full = Annotated[
+    bool,
+    typer.Option("--full", help="Start an archive at the genesis, instead of a signed snapshot."),
+]
+_Rehearse = Annotated[
+    bool,
+    typer.Option("--rehearse", help="Write nothing to the backup, not even the restore decision."),
+]
+_Yes = Annotated[
+    bool,
+    typer.Option(
+        "--yes", "-y", help="Skip the confirmation prompt before discarding later records."
+    ),
+]
+
+app = typer.Typer(help="Verify a backup, or restore the ledger from it.")
+
+
+@app.command()
+def restore(
+    options: Options,
+    directory: _Location,
+    nodes: _Nodes = None,
+    signed: _Signed = None,
+    members: _Members = None,
+    decide: _Decide = False,
+    ended: _Ended = None,
+    genesis: _Genesis = None,
+    yes: _Yes = False,
+    kept: _Kept = None,
+    full: _Full = False,
+    accept_loss: AcceptLoss = False,
+    rehearse: _Rehearse = False,
+    absent: _Absent = None,
+    replace: _Replace = False,
+) -> None:
+    """Verify a backup and report missing records, or restore the ledger from it.
+
+    Without NODE and --decide, the command only verifies. Exits with code 1 if the backup is
+    damaged, or if a key backup given with --keep would not restore its node.
+    """
+    if rehearse and ended:
+        raise InvalidArgument("--ended retires nodes permanently, so it cannot be rehearsed.")
+    if absent and ended:
+        raise InvalidArgument("--ended needs every node, so no node can be --absent.")
+    if replace and not (decide or ended):
+        raise InvalidArgument("--replace begins a new plan, so it requires --decide.")
+    if Path(directory, CONFIG_FILE).is_file() and Path(directory, DATABASE_DIRECTORY).is_dir():
+        raise InvalidArgument(
+            f"{directory} is a node's directory.",
+            advice=f"Make a backup from it first: `tallystick backup BACKUP --from {directory}`.",
+        )
+    key = find_key(options.key, options.profile) if decide and options.key else None
+    if decide and not (key or ended):
+        raise ConfigurationError(
+            "--decide requires an operator's key.", advice="Pass the key with -k FILE."
+        )
+    report = _Report(options, is_sure=yes)
+    try:
+        request = Request(
+            nodes=nodes or (),
+            operator_key=key,
+            absent=frozenset(absent or ()),
+            replaces=frozenset(Stage if replace else ()),
+            profile=options.profile,
+            ended={NodeConfig.load(each).raft_id: each for each in ended or ()},
+            signed=signed or (),
+            kept=kept or (),
+            members=members,
+            genesis=None if genesis is None else read_genesis(genesis),
+            start=Start.GENESIS if full else Start.SIGNED_SNAPSHOT,
+            accepts_loss=accept_loss,
+            is_rehearsal=rehearse,
+        )
+        with redirect_stdout(sys.stderr):  # the node's code logs to standard output
+            outcome = restore_ledger(open_storage(directory), request, report.callbacks)
+    except (NodeError, LedgerError, OSError) as error:
+        raise CommandFailed(f"{directory}: {error_text(error)}.") from error
+    report.print(request, outcome)
+
+
+class _Report:
+    """Collects what the command prints, and asks the operator before it signs."""
+
+    def __init__(self, options: Options, *, is_sure: bool) -> None:
+        self._options, self._is_sure = options, is_sure
+        self._can_ask = not options.as_json and sys.stdin.isatty() and sys.stdout.isatty()
+        self._data: dict[str, object] = {}
+        self._facts: list[tuple[str, str]] = []
+        self.callbacks = Callbacks(
+            progress=progress,
+            on_verified=self._describe,
+            on_upgrade_needed=lambda: typer.echo(advice.UPGRADE_FIRST, err=True),
+            confirm=self._confirm_data_loss,
+        )
+
+    def _describe(self, verified: Verified) -> None:
+        surveyed, kept = verified.surveyed, verified.kept_nodes
+        self._data, self._facts = data, facts = _describe_data_loss(verified)
+        facts += [("warning", each) for each in verified.doubts]
+        describe_damage(surveyed, data, facts)
+        if surveyed.backup.contents.epoch is not None:
+            describe_trust(surveyed.start, data, facts)
+        valid = f"valid for {counted(len(kept), 'node')}: {', '.join(map(str, kept))}"
+        facts.append(("saved keys", valid if kept else "not checked: pass them with --keep"))
+        if verified.history.newest.number < (number := verified.plan.facts.membership.number):
+            facts.append(("warning", _LACKS_CHANGE.format(number)))
+
+    def _with_plan(self, verified: Verified, plan: Plan) -> tuple[dict[str, object], Lines]:
+        data, facts = describe_plan(plan)
+        if plan.decision and (replaced := describe_replacement(verified.plan, plan)):
+            facts.append(("replaces", replaced))
+        return self._data | data, self._facts + facts
+
+    def _confirm_data_loss(self, verified: Verified, plan: Plan) -> None:
+        """Asks the operator to confirm the data loss, unless `--yes` was given.
+
+        Raises:
+            InvalidArgument: There is no terminal to ask on, and `--yes` was not given.
+            typer.Abort: The operator declined.
+        """
+        if self._is_sure:
+            return
+        end, last = plan.facts.end, plan.facts.end.last_sequence
+        if not self._options.as_json:
+            for label, value in self._with_plan(verified, plan)[1]:
+                typer.echo(f"{label}  {for_terminal(value)}", err=True)
+        if not self._can_ask:
+            raise InvalidArgument(
+                f"Restoring would permanently discard everything after record {last:,}.",
+                advice="To confirm, add --yes.",
+            )
+        known = ""
+        if plan.later_end:
+            known = f", {counted(plan.later_end.size - end.size, 'envelope')} at least"
+        typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
+
+    def print(self, request: Request, outcome: Outcome) -> None:
+        plan = outcome.plan
+        data, facts = self._with_plan(outcome.verified, plan)
+        if not request.is_check:
+            data["needs_upgrade"] = plan.needs_proof or plan.has_earlier_proof
+        facts += [("attested", f"by node {each}") for each in outcome.attested_by]
+        summary = _describe_state(request, outcome)
+        if created := outcome.created:
+            if outcome.verified.surveyed.backup.contents.epoch:
+                facts += [(f"node {x}", _describe_start(y)) for x, y in created.starts.items()]
+            facts += [("warning", _USED_DECISION)] if created.is_repeated else []
+            count = counted(len(created.starts), "node")
+            summary = f"Restored {count}. {advice.next_step(plan)}"
+            data["warnings"] = created.problems
+            summary += f" But first: {' '.join(created.problems)}" if created.problems else ""
+        if request.is_rehearsal:
+            facts.append(("rehearsal", "nothing was written to the backup"))
+        self._options.report(data, summary, facts)
+
+
+def _describe_start(epoch: int | None) -> str:
+    if epoch is None:
+        return "was restored by an earlier run"
+    return f"starts at the snapshot of epoch {epoch:,}" if epoch else "starts at the genesis"
+
+
+def _describe_data_loss(verified: Verified) -> tuple[dict[str, object], Lines]:
+    """Describes the backup, and the records that it lacks according to users or other signers."""
+    found, lost, later = verified.surveyed.backup, verified.lost, verified.plan.later_end
+    data, facts = describe_backup(found)
+    size, last = found.contents.tree.size, found.contents.next_sequence - 1
+    data["missing"] = missing = [
+        {"file": each.name, "envelopes": each.size - size, "sequence": each.sequence}
+        for each in lost
+    ]
+    for each in lost:
+        if each.leaf_index >= size:
+            facts.append(("missing", f"record {each.sequence:,}, of {each.name}"))
+        else:
+            after = f"{counted(each.size - size, 'envelope')} after record {last:,}"
+            facts.append(("missing", f"{after}, according to {each.name}"))
+    if later and (noted := describe_later_end(verified.plan)):
+        envelopes, sequence = later.size - size, later.last_sequence
+        missing.append({"file": RESTORED_FILE, "envelopes": envelopes, "sequence": sequence})
+        facts.append(("missing", noted))
+    if not missing:
+        facts.append(("missing", "nothing, according to the files provided"))
+    return data, facts
+
+
+def _describe_state(request: Request, outcome: Outcome) -> str:
+    if request.signs:
+        return advice.after_signing(outcome.verified.plan, outcome.plan)
+    return f"{describe_extent(outcome.verified.surveyed.backup)}. {advice.summary(outcome.plan)}"

@@ -1,0 +1,107 @@
+"""What `tallystick restore` says about damaged files, and when it needs consent to go on."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from tallystick_admin.restore.plan import End, Facts
+from tallystick_cli.support.output import CommandFailed
+from tallystick_node.admin.key_backup import key_backup_path
+from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.errors import ConfigError
+from tallystick_node.object_store.storage import CONTENTS_FILE
+from tallystick_node.salvage.survey import Scope, Survey, first_needed_epoch, survey
+
+# Enough to show a pattern, such as the work of a lifecycle rule.
+_SHOWN_FILES: Final = 10
+
+
+def needed_days(paths: Sequence[Path]) -> int | None:
+    """Returns the days of log before its snapshot that any of these nodes needs, or None for all.
+
+    Each path is a node's directory, a key backup, or a directory of key backups.
+    """
+    files = []
+    for path in paths:
+        found = [*path.glob(CONFIG_FILE)] or [*path.glob(f"*/{CONFIG_FILE}")]
+        files += found or [key_backup_path(path) / CONFIG_FILE]
+    try:
+        archives = [NodeConfig.load(each.parent).archive for each in files]
+    except ConfigError:  # which the check of the keys reports
+        return None
+    days = [each.keep_days for each in archives if each is not None]
+    return max(days) if days and len(days) == len(archives) else None
+
+
+def require_intact(surveyed: Survey) -> None:
+    """Raises `CommandFailed` if any file is damaged, even if a restore could do without it."""
+    damage = _shortened(surveyed.damage)
+    if damage or surveyed.losses:
+        raise _damage_error(surveyed, damage)
+
+
+def require_signed_end(surveyed: Survey, facts: Facts) -> None:
+    """Raises `CommandFailed` unless nodes, or an operator in office, have signed the log's end."""
+    is_decided = any(End.of(each) == facts.end and facts.signers(each) for each in facts.decisions)
+    if not surveyed.backup.contents.checkpoint and not is_decided:
+        raise _damage_error(
+            surveyed, ["neither nodes nor operators have signed the end of its log"]
+        )
+
+
+def _damage_error(surveyed: Survey, damage: Sequence[str]) -> CommandFailed:
+    backup = surveyed.backup
+    outcome = f"reach record {backup.contents.next_sequence - 1:,}"
+    if surveyed.losses:
+        outcome = f"lose {', and '.join(surveyed.losses)}"
+    return CommandFailed(
+        f"{backup.storage} is damaged: {'; '.join(damage)}. A restore would {outcome}.",
+        advice=f"While the ledger is running, run `tallystick backup {backup.storage} --repair`.",
+    )
+
+
+def require_intact_tail(surveyed: Survey, scope: Scope) -> None:
+    """Raises `CommandFailed` if a restore would meet damage beyond an outdated manifest."""
+    files = surveyed.files
+    if not files.has_new_manifest() and surveyed.has_later_log():
+        with survey(files.original, replace(scope, read_days=0, keeps_tail=True)) as longer:
+            # A running writer's next files can look like a gap.
+            if longer.lost_end and not files.has_new_manifest():
+                longer.files.damage[CONTENTS_FILE] = f"the log beyond {CONTENTS_FILE} has a gap"
+                require_intact(longer)
+
+
+def needs_consent(surveyed: Survey, keep_days: int | None) -> bool:
+    """Returns whether nodes that keep this much log would lack any of it."""
+    first = first_needed_epoch(surveyed.backup.epochs, surveyed.start.epoch, keep_days)
+    gaps = surveyed.lost.epochs - surveyed.declared.epochs
+    return bool(surveyed.lost_end) or max(gaps, default=0) >= first
+
+
+def request_for_consent(surveyed: Survey) -> CommandFailed:
+    backup = surveyed.backup
+    return CommandFailed(
+        f"{backup.storage} is damaged: {'; '.join(_shortened(surveyed.damage))}. A restore "
+        f"would lose {', and '.join(surveyed.losses)}.",
+        advice="If a second copy has these files, put them back. If a node survives, run "
+        f"`tallystick backup {backup.storage} --repair --from NODE`. Otherwise add "
+        "--accept-loss.",
+    )
+
+
+def describe_damage(
+    surveyed: Survey, data: dict[str, object], facts: list[tuple[str, str]]
+) -> None:
+    """Adds the damage that a restore works around, and its losses, to a report."""
+    data |= {"damage": surveyed.damage, "losses": surveyed.losses}
+    facts += [("damaged", each) for each in _shortened(surveyed.damage)]
+    facts += [("lost", each) for each in surveyed.losses]
+    if surveyed.unknown_end:
+        data["possible_loss"] = surveyed.unknown_end
+        facts.append(("lost", surveyed.unknown_end))
+
+
+def _shortened(damage: list[str]) -> list[str]:
+    more = len(damage) - _SHOWN_FILES
+    return [*damage[:_SHOWN_FILES], f"and {more:,} more"] if more > 0 else damage

@@ -1,0 +1,315 @@
+"""`tallystick history`: lists the records that affect an account.
+
+On a terminal, each line describes a record in words. Piped output has four machine-readable columns
+before the description: sequence number, time, kind and result. `--raw` prints every field.
+"""
+
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import tzinfo
+from functools import partial
+from itertools import islice
+from typing import Annotated, Any
+
+import typer
+
+from tallystick.building.references import reference_number
+from tallystick.errors import InvalidArgument
+from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.reading.posting import OF_RECORDS
+from tallystick.texts.timestamps import format_instant
+from tallystick_cli.support.charge_descriptions import Bills
+from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.options import Options
+from tallystick_cli.support.output import Table, print_json
+from tallystick_cli.support.posted_records import readable_record
+from tallystick_cli.support.record_descriptions import (
+    ESTIMATE,
+    Names,
+    Phrase,
+    effect_phrase_for,
+    format_reason,
+    is_estimate,
+    mark_rejected,
+    record_phrase_to,
+)
+from tallystick_cli.support.record_fields import RawOption, effect_json, format_fields, record_json
+from tallystick_cli.support.report_period import ZoneOption, parse_period
+from tallystick_cli.support.session import Session
+from tallystick_ledger.codes import Code
+from tallystick_ledger.config.toml_json_parsing import did_you_mean
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import AccountId, HoldId
+from tallystick_ledger.proofs.cross_ledger import reference_of
+from tallystick_ledger.records import Kind
+from tallystick_ledger.results import Cause
+
+app = typer.Typer(help="List an account's transaction history.")
+
+_TO_THE_MINUTE = "%Y-%m-%d %H:%M"
+_CHARGING = frozenset({Cause.CAPTURE, Cause.METER})
+_RAW_COLUMNS = ("sequence>", "time", "kind", "result", "fields")
+
+
+@app.command()
+def history(
+    options: Options,
+    account: Annotated[str, typer.Argument(help="Account whose history to list, by name or ID.")],
+    limit: Annotated[
+        int, typer.Option("--limit", "-n", min=1, help="Maximum number of records to list.")
+    ] = 50,
+    oldest: Annotated[
+        bool, typer.Option("--oldest", help="List the oldest records first.")
+    ] = False,
+    kind: Annotated[
+        list[str] | None,
+        typer.Option(help="Filter by record kind, such as TRANSFER or RESERVE. Repeatable."),
+    ] = None,
+    outcome: Annotated[
+        str, typer.Option(help="Filter by outcome: executed, refused or any.")
+    ] = "any",
+    code: Annotated[
+        str, typer.Option(help="List only records that were rejected with this result code.")
+    ] = "",
+    counterparty: Annotated[
+        str, typer.Option(help="List only records that also involve this account.")
+    ] = "",
+    reference: Annotated[
+        str | None,
+        typer.Option(help="List only records with this reference (a number, string or hold ID)."),
+    ] = None,
+    since: Annotated[
+        str,
+        typer.Option(
+            metavar="DATE", help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00."
+        ),
+    ] = "",
+    until: Annotated[
+        str,
+        typer.Option(
+            metavar="DATE", help="End of the period, exclusive: a date excludes that day."
+        ),
+    ] = "",
+    zone: ZoneOption = "UTC",
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Print new records until interrupted.")
+    ] = False,
+    raw: RawOption = False,
+) -> None:
+    """List the records that affect an account, newest first.
+
+    Requires a key of the account's owner or of an auditor. Amounts with a + or - sign changed the
+    balance. With `--follow --json`, each line is one JSON object.
+    """
+    period = parse_period(since, until, zone)
+    matches = partial(_has_reference, None if reference is None else _reference_numbers(reference))
+    with options.session(owner=account) as opened:
+        account_id = opened.book.account(account)
+        other = opened.book.account(counterparty) if counterparty else None
+        wanted = HistoryFilter(
+            tuple(_parse_enum(Kind, name, "kind") for name in kind or ()),
+            _parse_enum(Outcome, outcome, "outcome"),
+            _parse_enum(Code, code, "code") if code else None,
+            other,
+            period.from_ns,
+            period.to_ns if until else 0,
+        )
+        names = Names.of(opened)
+        writer = RecordWriter(account_id, names, period.zone, is_raw=raw, bills=Bills(opened))
+        if follow:
+            _follow_history(opened, writer, wanted, matches, as_json=options.as_json)
+            return
+        found = opened.client.history(
+            account_id,
+            wanted=wanted,
+            oldest_first=oldest,
+            page_size=MAX_PAGE_RECORDS if reference else min(limit + 1, MAX_PAGE_RECORDS),
+            with_conts=True,
+        )
+        records = list(islice(filter(matches, found), min(limit + 1, sys.maxsize)))
+        has_more = len(records) > limit
+        records = records[:limit]
+        said = f"{counted(len(records), 'record')}."
+        if has_more:
+            said = f"The {'oldest' if oldest else 'newest'} {len(records)}; more with -n."
+        options.report(
+            {"records": [entry_data(record) for record in records], "more": has_more},
+            said,
+            table=writer.table(records),
+        )
+
+
+def _reference_numbers(reference: str) -> set[int]:
+    """Returns a reference's number, and for a hold ID also the reference that a relayer uses."""
+    numbers = {reference_number(reference)}
+    if re.fullmatch("[0-9a-f]{32}", reference):
+        numbers.add(reference_of(HoldId(bytes.fromhex(reference))))
+    return numbers
+
+
+def _has_reference(numbers: set[int] | None, entry: HistoryRecord) -> bool:
+    return numbers is None or getattr(readable_record(entry), "reference", None) in numbers
+
+
+def _follow_history(
+    opened: Session,
+    writer: "RecordWriter",
+    wanted: HistoryFilter,
+    matches: Callable[[HistoryRecord], bool],
+    *,
+    as_json: bool,
+) -> None:
+    found = opened.client.history.watch(writer.account, wanted=wanted, with_conts=True)
+    for record in filter(matches, found):
+        if as_json:
+            print_json(entry_data(record))
+        else:
+            writer.table([record]).print_lines()
+
+
+def _parse_enum(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member of `kinds`
+    try:
+        return kinds[name.upper().replace("-", "_")]
+    except KeyError:
+        known = [each.name for each in kinds]
+        near = did_you_mean(name, known) or "."
+        advice = f"Expected one of: {', '.join(known)}."
+        raise InvalidArgument(f"Unknown {what} {name!r}{near}", advice=advice) from None
+
+
+def entry_data(record: HistoryRecord) -> dict[str, Any]:
+    """Returns a history record as JSON data."""
+    return {
+        "sequence": record.sequence,
+        "timestamp_ns": record.timestamp_ns,
+        "envelope_id": None if record.envelope_id is None else record.envelope_id.hex(),
+        "signer": None if record.signer is None else record.signer.hex(),
+        "kind": _kind_name(record),
+        "code": record.code.name,
+        "hold_expired": record.hold_expired,
+        "fields": _record_fields(record),
+        "estimated": is_estimate(readable_record(record)),
+        "effects": [effect_json(effect) for effect in record.effects],
+    }
+
+
+def _kind_name(record: HistoryRecord) -> str | None:
+    kind = record.kind
+    if kind is None:
+        return None
+    return kind.name if isinstance(kind, Kind) else f"{kind:#06x}"
+
+
+def _record_fields(record: HistoryRecord) -> dict[str, Any]:
+    try:
+        return record_json(record.record)
+    except LedgerError as error:
+        return {"unreadable": str(error)}
+
+
+@dataclass(frozen=True, slots=True)
+class _HistoryLine:
+    """One line of history output, describing a record or one of its effects."""
+
+    kind: str
+    result: str
+    phrase: Phrase
+    is_for_people: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class RecordWriter:
+    """Formats history records from the point of view of one account.
+
+    Attributes:
+        account: The account whose history is shown.
+        names: Display names of accounts, principals and units.
+        zone: The time zone for timestamps.
+        is_raw: Whether to print every field instead of a description.
+        bills: Describes the usage behind charges, or None to omit it.
+    """
+
+    account: AccountId
+    names: Names
+    zone: tzinfo
+    is_raw: bool
+    bills: Bills | None = None
+
+    def table(self, records: Sequence[HistoryRecord]) -> Table:
+        if self.is_raw:
+            return Table(
+                _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]
+            )
+        if self.bills is not None:
+            self.bills.load_terms_from_history(self.account, records)
+        shown: list[tuple[str, ...]] = []
+        piped: list[tuple[str, ...]] = []
+        for record in records:
+            number, at_ns = str(record.sequence), record.timestamp_ns
+            for line in self._lines(record):
+                phrase = line.phrase.what, line.phrase.amount, line.phrase.rest
+                piped.append(
+                    (number, format_instant(at_ns, self.zone), line.kind, line.result, *phrase)
+                )
+                if line.is_for_people:
+                    shown.append(
+                        (number, format_instant(at_ns, self.zone, _TO_THE_MINUTE), *phrase)
+                    )
+        heading = f"time, {self.zone}"
+        return Table(
+            ("number>", heading, "what", "amount>", "with"),
+            shown,
+            piped=piped,
+            explains_itself=True,
+        )
+
+    def _lines(self, record: HistoryRecord) -> Iterator[_HistoryLine]:
+        """Yields the output lines for a record and its effects.
+
+        Terminal output omits a CAPTURE that charged something and shows the charge instead.
+        """
+        effects = record.effects
+        if record.data:
+            phrase = self._describe(record)
+            is_movement = record.kind in OF_RECORDS
+            is_pinned = any(effect.cause is Cause.PIN for effect in effects)
+            is_for_people = not effects or not record.ok or (is_movement and not is_pinned)
+            yield _HistoryLine(_kind_name(record) or "", record.code.name, phrase, is_for_people)
+        why = format_reason(record.record, self.names) if record.ok and record.data else ""
+        bill = ""
+        if self.bills is not None and record.ok:
+            bill = self.bills.describe(readable_record(record), record.timestamp_ns)
+        estimate = ESTIMATE if is_estimate(readable_record(record)) else ""
+        for effect in effects:
+            charge = (f"for {bill}" if bill else "", estimate) if effect.cause in _CHARGING else ()
+            reasons = (*charge, why)
+            more = ", ".join(filter(None, reasons))
+            phrase = replace(effect_phrase_for(self.account, effect, self.names), more=more)
+            yield _HistoryLine("effect", effect.cause.name, phrase)
+
+    def _describe(self, record: HistoryRecord) -> Phrase:
+        try:
+            decoded = record.record
+        except LedgerError as error:
+            return Phrase("unreadable record", "", str(error))
+        phrase = (
+            Phrase("") if decoded is None else record_phrase_to(self.account, decoded, self.names)
+        )
+        return phrase if record.ok else mark_rejected(phrase, record.code)
+
+
+def _raw_rows(record: HistoryRecord, zone: tzinfo) -> Iterator[tuple[str, ...]]:
+    number, time = str(record.sequence), format_instant(record.timestamp_ns, zone)
+    if record.data:
+        yield (
+            number,
+            time,
+            _kind_name(record) or "",
+            record.code.name,
+            format_fields(_record_fields(record)),
+        )
+    for effect in record.effects:
+        yield (number, time, "effect", effect.cause.name, format_fields(effect_json(effect)))

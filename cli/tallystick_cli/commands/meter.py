@@ -1,0 +1,272 @@
+"""The `meter` and `mandate` commands."""
+
+import time
+from typing import Annotated
+
+import typer
+
+from tallystick.building.references import resolve_idempotency_key
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick.off_ledger.quotes import Quote
+from tallystick.statements._renewals import Terms, renew_mandate, replaces
+from tallystick_cli.support.amounts import AmountCommand
+from tallystick_cli.support.formatting import counted, moment, span
+from tallystick_cli.support.ids import parse_id
+from tallystick_cli.support.options import (
+    MAX_DAYS,
+    AmountArgument,
+    AmountOptions,
+    IdempotencyKeyOption,
+    Options,
+    ReferenceOption,
+    UniqueOption,
+)
+from tallystick_cli.support.output import Table, format_age, json_amounts, json_fields
+from tallystick_cli.support.posted_records import read_back
+from tallystick_cli.support.price_options import USED_OPTION, read_served
+from tallystick_cli.support.session import Session
+from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId
+from tallystick_ledger.records import Mandate
+from tallystick_ledger.results import Cause
+from tallystick_ledger.state_rows import MandateRow
+from tallystick_ledger.time_zones import DAY_NS
+
+app = typer.Typer(help="Pay for usage at rate card or quoted prices.")
+mandate_app = typer.Typer(
+    help="Authorize a payee to charge one of your accounts, up to a cap.", no_args_is_help=True
+)
+
+_S_PER_DAY = 86_400
+
+
+@app.command(cls=AmountCommand)
+def meter(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="Account that pays, by name or ID.")],
+    payee: Annotated[str, typer.Argument(help="Provider's account, by name or ID.")],
+    amount: AmountArgument,
+    model: Annotated[str, typer.Option(help="ID of the registered model name.")],
+    used: Annotated[list[str], USED_OPTION],
+    card: Annotated[str, typer.Option(help="ID of the provider's published rate card.")] = "",
+    quote: Annotated[
+        str, typer.Option(help="Signed quote that prices the usage, instead of a rate card.")
+    ] = "",
+    tier: Annotated[str, typer.Option(help="ID of the service tier that was used.")] = "",
+    region: Annotated[str, typer.Option(help="ID of the region that served the request.")] = "",
+    mandate: Annotated[
+        str, typer.Option(help="ID of the mandate that lets the payee sign this charge.")
+    ] = "",
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
+) -> None:
+    """Pay for usage at rate card or quoted prices, without a hold.
+
+    The ledger checks that AMOUNT is exactly the cost of the usage.
+    """
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+    usage = read_served(used, tier, region)
+    if bool(card) == bool(quote):
+        raise InvalidArgument(
+            "Exactly one source of prices is required.", advice="Pass either --card or --quote."
+        )
+    priced = Quote.from_hex(quote) if quote else CardId(parse_id("card", card))
+    # Under a mandate the payee signs.
+    with options.session(sends=True, owner=payee if mandate else payer) as opened:
+        debit, credit = opened.book.account(payer), opened.book.account(payee)
+        parsed = opened.amount(amount, credit if mandate else debit)
+        receipt = opened.client.payments.meter(
+            debit,
+            credit,
+            parsed.steps,
+            card=CardId(NO_ID) if isinstance(priced, Quote) else priced,
+            quote=priced if isinstance(priced, Quote) else None,
+            model=NameId(parse_id("model", model)),
+            usage=usage,
+            mandate=MandateId(parse_id("mandate", mandate) if mandate else NO_ID),
+            reference=reference,
+            unique=unique,
+        )
+        posted = read_back(opened.client, receipt)
+        steps = posted.sum_effects(Cause.METER) or parsed.steps
+        by_grants = steps - (
+            posted.sum_effects(Cause.METER, account=debit) if posted.effects else steps
+        )
+        written = opened.format_for(steps, credit if mandate else debit)
+        sides = [opened.book.account_name(each) for each in (debit, credit)]
+        did = f"{sides[0]} paid {sides[1]} {written}"
+        if by_grants:
+            did += f", of which grants paid {opened.format_for(by_grants, debit)}"
+    options.posted(
+        receipt,
+        did,
+        payer=debit,
+        payee=credit,
+        amount=str(steps),
+        card=priced.id if isinstance(priced, Quote) else priced,
+    )
+
+
+@mandate_app.command("give", cls=AmountCommand)
+def give(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="Your account to be charged, by name or ID.")],
+    payee: Annotated[
+        str, typer.Argument(help="Principal that may charge the account, by name or ID.")
+    ],
+    amount: AmountArgument,
+    each: Annotated[
+        str,
+        typer.Option(help="Maximum amount of a single charge. Default: AMOUNT.", metavar="AMOUNT"),
+    ] = "",
+    days: Annotated[
+        float,
+        typer.Option(min=0.001, max=MAX_DAYS, help="Number of days until the mandate expires."),
+    ] = 30.0,
+    card: Annotated[
+        str, typer.Option(help="ID of the only rate card that charges may use. Default: any card.")
+    ] = "",
+) -> None:
+    """Create a mandate that lets a payee charge your account, up to AMOUNT in total.
+
+    Requires an OWNER key.
+    """
+    with options.session(sends=True, owner=payer) as opened:
+        debit, party = opened.book.account(payer), opened.book.principal(payee)
+        parsed = opened.amount(amount, debit)
+        cap = parsed.steps
+        cap_each = opened.parse_option_amount("--each", each, parsed, debit).steps if each else cap
+        created = opened.client.mandates.give(
+            debit,
+            party,
+            cap,
+            expires_in_s=days * _S_PER_DAY,
+            cap_each=cap_each,
+            card=CardId(parse_id("card", card) if card else NO_ID),
+        )
+        record = read_back(opened.client, created.receipt).record
+        if isinstance(record, Mandate):
+            cap, cap_each = record.cap, record.cap_each
+        written = opened.format_for(cap, debit)
+        at_once = opened.format_for(cap_each, debit)
+        names = opened.book.principal_name(party), opened.book.account_name(debit)
+    options.signed(
+        created.receipt,
+        f"{names[0]} may charge {names[1]} up to {written} in total and {at_once} per charge, for "
+        f"{span(days, 'day')}.",
+        [("mandate", created.hex)],
+        mandate=created.hex,
+        payer=debit,
+        cap=str(cap),
+        cap_each=str(cap_each),
+    )
+
+
+@mandate_app.command("renew")
+def renew(
+    options: AmountOptions,
+    mandate: Annotated[str, typer.Argument(help="Mandate ID, as printed by `mandate list`.")],
+    cap: Annotated[str, typer.Option(help="New total. Default: as before.", metavar="AMOUNT")] = "",
+    days: Annotated[
+        float | None,
+        typer.Option(min=0.001, max=MAX_DAYS, help="New lifetime. Default: as before."),
+    ] = None,
+) -> None:
+    """Replace a mandate with an unused one. Its API keys keep working. Requires an OWNER key."""
+    mandate_id = parse_id("mandate", mandate)
+
+    def find(opened: Session, signer: Signer) -> MandateRow | None:
+        (row,) = opened.client.rows.get(MandateRow, [mandate_id], signer=signer)
+        account = row and opened.client.accounts.get(row.payer_account, signer=signer)
+        return row if account and account.owner == signer.principal else None
+
+    with options.session(sends=True, owner=lambda *each: bool(find(*each))) as opened:
+        old = find(opened, opened.client.signer)
+        if (
+            old is None
+            or old.ended_at_ns
+            or any(replaces(x, old.mandate) for x in opened.client.mandates())
+        ):
+            raise InvalidArgument(
+                f"The mandate {mandate_id.hex()} is not yours, was cancelled or renewed, or "
+                "expired too long ago.",
+                advice="See `tallystick mandate list`, or use `tallystick mandate give`.",
+            )
+        total = opened.amount([cap], old.payer_account).steps if cap else old.cap
+        terms = Terms(old.payer_account, old.payee, total, min(total, old.cap_each), old.card)
+        lifetime_ns = int(days * DAY_NS) if days else old.expires_at_ns - old.created_at_ns
+        new = renew_mandate(opened.client, [old], terms, lifetime_ns, opened.client.signer)
+        written = opened.format_for(total, old.payer_account)
+    summary = f"Renewed for {written}, until {moment(new.receipt.timestamp_ns + lifetime_ns)}."
+    options.signed(new.receipt, summary, [("mandate", new.hex)], mandate=new.hex, cap=str(total))
+
+
+@mandate_app.command("end")
+def end(
+    options: Options,
+    mandate: Annotated[str, typer.Argument(help="Mandate ID, as printed by `mandate give`.")],
+) -> None:
+    """Revoke a mandate. Requires an OWNER key of the payer or the payee."""
+    mandate_id = MandateId(parse_id("mandate", mandate))
+
+    def owns(opened: Session, signer: Signer) -> bool:
+        rows = opened.client.mandates(signer.principal, signer=signer)
+        return any(row.mandate == mandate_id for row in rows)
+
+    with options.session(sends=True, owner=owns) as opened:
+        receipt = opened.client.mandates.end(mandate_id)
+    options.signed(receipt, f"Ended the mandate {mandate_id.hex()}.", mandate=mandate_id)
+
+
+@mandate_app.command("list")
+def list_mandates(
+    options: Options,
+    every: Annotated[
+        bool, typer.Option("--all", help="Include mandates that are no longer in force.")
+    ] = False,
+) -> None:
+    """List the mandates in which you are the payer or the payee."""
+    with options.session() as opened:
+        now_ns = time.time_ns()
+        rows = [row for row in opened.client.mandates() if every or not row.is_over(now_ns)]
+        table = [_mandate_row(opened, row, now_ns) for row in rows]
+    data = [
+        {
+            **json_fields(row, "mandate payer=payer_account payee card"),
+            **json_amounts(row, "cap cap_each used"),
+            "state": _status_label(row, now_ns).upper(),
+            **json_fields(row, "expires_at_ns created_at_ns ended_at_ns"),
+        }
+        for row in rows
+    ]
+    given = sum(not row.is_over(now_ns) for row in rows)
+    columns = ("mandate", "payer", "payee", "card", "used>", "cap>", "each>", "state", "time left>")
+    options.report(
+        {"mandates": data},
+        f"{counted(given, 'mandate')} in force.",
+        table=Table(columns, table),
+    )
+
+
+def _mandate_row(opened: Session, row: MandateRow, now_ns: int) -> tuple[str, ...]:
+    def written(steps: int) -> str:
+        return opened.format_for(steps, row.payer_account)
+
+    return (
+        row.mandate.hex(),
+        opened.book.account_name(row.payer_account),
+        opened.book.principal_name(row.payee),
+        row.card.hex() if any(row.card) else "any",
+        written(row.used),
+        written(row.cap),
+        written(row.cap_each),
+        _status_label(row, now_ns),
+        format_age(row.over_at_ns - now_ns),
+    )
+
+
+def _status_label(row: MandateRow, now_ns: int) -> str:
+    if row.ended_at_ns:
+        return "ended"
+    return "expired" if row.is_over(now_ns) else "in force"

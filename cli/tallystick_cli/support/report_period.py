@@ -1,0 +1,281 @@
+"""Options and helpers for commands that report on accounts over a period."""
+
+import logging
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from datetime import tzinfo
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Annotated, Final, TypeAlias
+
+import typer
+
+from tallystick.errors import AccessDenied, ArchiveUnavailable, InvalidArgument, ProtocolError
+from tallystick.limits import LOCAL_LOG_NS
+from tallystick.reading.history import HistoryFilter
+from tallystick.resources.grants import GrantState
+from tallystick.statements._recent import RecentProjection
+from tallystick.statements.export_rows import Exported
+from tallystick.statements.projection_sync import Compared, compare
+from tallystick.statements.sqlite_projection import DAY_NS, Projection
+from tallystick.texts.text_files import locked
+from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
+from tallystick_cli.support.session import Owns, Session
+from tallystick_cli.support.sponsored_grants import sponsored_grants
+from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
+from tallystick_ledger.state_rows import AccountFlags, AccountRow
+
+FILE_NAME: Final = "tallystick-statements.sqlite"
+
+AccountsOption: TypeAlias = Annotated[
+    list[str] | None,
+    typer.Option("--account", "-a", help="Account to include, by name or ID. Repeatable."),
+]
+PrincipalOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--principal",
+        help="Include this principal's accounts, and the grants it sponsors.",
+    ),
+]
+FromOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--from",
+        metavar="DATE",
+        help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00. Default: the "
+        "beginning of the history.",
+    ),
+]
+ToOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--to",
+        metavar="DATE",
+        help="End of the period, exclusive: the first day after it. Default: now.",
+    ),
+]
+ZoneOption: TypeAlias = Annotated[
+    str,
+    typer.Option("--zone", help="Time zone for dates and times, such as Europe/Berlin."),
+]
+RebuildOption: TypeAlias = Annotated[
+    bool, typer.Option("--rebuild", help="Rebuild the local history cache from the ledger.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A half-open time range, and the time zone that defines its days and months."""
+
+    from_ns: int
+    to_ns: int
+    zone: tzinfo
+
+
+def parse_period(start: str, end: str, zone: str) -> Period:
+    """Parses a period's bounds and time zone. An empty bound is unlimited.
+
+    Raises:
+        InvalidArgument: A date or the zone is invalid, or the period is empty.
+    """
+    found = parse_zone(zone)
+    from_ns = parse_instant(start, found) if start else 0
+    to_ns = parse_instant(end, found) if end else LAST_NS
+    if from_ns >= to_ns:
+        raise InvalidArgument(
+            "The period is empty: its end must be after its start.",
+            advice="The end date is exclusive: June is 2026-06-01 to 2026-07-01.",
+        )
+    return Period(from_ns, to_ns, found)
+
+
+def owner_selector(accounts: list[str] | None, principal: str) -> str | Owns | None:
+    if accounts or not principal:
+        return accounts[0] if accounts else None
+    return lambda opened, signer: signer.principal == opened.book.principal(principal)
+
+
+def resolve_accounts(
+    opened: Session, accounts: list[str] | None, principal: str, period: Period | None = None
+) -> list[AccountId]:
+    """Resolves `--account` and `--principal` to a list of distinct account IDs.
+
+    A principal's accounts include those of the grants that it sponsored in `period`, or
+    without one, of those that the ledger has not pruned.
+
+    Raises:
+        InvalidArgument: No account was given, or the key can read none of the principal's.
+    """
+    found = [opened.book.account(name) for name in accounts or ()]
+    if principal:
+        owner = opened.book.principal(principal)
+        mine = _accounts_of(opened, owner, period)
+        mine += [
+            grant_account(each.terms.grant) for each in _sponsored_grants(opened, owner, period)
+        ]
+        if not mine:
+            raise InvalidArgument(
+                f"{opened.book.principal_name(owner)} has no account that this key can read.",
+                advice="Pass a key of the accounts' owner: -k NAME.",
+            )
+        found += mine
+    if not found:
+        raise InvalidArgument("No account was specified.", advice="Add --account or --principal.")
+    return list(dict.fromkeys(found))
+
+
+def _accounts_of(opened: Session, owner: PrincipalId, period: Period | None) -> list[AccountId]:
+    """Returns a principal's accounts in the address book, and then its others on the ledger,
+    unless they were opened after the period: that would change a past report.
+    """
+    client, special = opened.client, AccountFlags.ISSUANCE | AccountFlags.GRANT
+    noted = client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
+    found = dict.fromkeys(row.account for row in noted if row is not None and row.owner == owner)
+    is_past = period is not None and period.to_ns < client.now_ns()
+    with suppress(AccessDenied, ProtocolError):  # another's key, or a node of an early release
+        for row in client.rows(AccountRow, owner):
+            if row.flags & special or row.account in found:
+                continue
+            if not (period and is_past) or _existed_before(opened, row.account, period.to_ns):
+                found[row.account] = None
+    return [*found]
+
+
+def _existed_before(opened: Session, account: AccountId, at_ns: int) -> bool:
+    try:
+        return any(
+            opened.client.history(account, wanted=HistoryFilter(until_ns=at_ns), page_size=1)
+        )
+    except ArchiveUnavailable:  # the account is older than the nodes' log
+        if at_ns < opened.client.now_ns() - LOCAL_LOG_NS:
+            raise
+        return True
+
+
+def iter_exports(
+    opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
+) -> Iterator[Exported]:
+    """Yields each account's postings and usage for the period.
+
+    Raises:
+        InvalidArgument: A unit is not in the address book.
+    """
+    for account in accounts:
+        state = kept.followed(account)
+        if state is None:
+            continue
+        measure = opened.unit_format(state.unit)
+        if measure is None:
+            raise InvalidArgument(
+                f"Unit {state.unit.hex()} is not in the address book, so its decimals are unknown.",
+                advice="Add it with `tallystick unit add`.",
+            )
+        yield Exported(
+            account,
+            state.owner,
+            measure.symbol,
+            measure.exponent,
+            kept.postings(account, period.from_ns, period.to_ns),
+            kept.usages(account, period.from_ns, period.to_ns),
+            partial(kept.last_sequence, account),
+            partial(kept.counterparty, account),
+        )
+
+
+def _sponsored_grants(
+    opened: Session, principal: PrincipalId, period: Period | None
+) -> list[GrantState]:
+    if period is not None:
+        return sponsored_grants(opened.client, principal, period.from_ns, period.to_ns)
+    return [each for each in opened.client.grants(principal) if each.sponsor == principal]
+
+
+def names_of_grants(
+    opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
+) -> dict[AccountId, str]:
+    found = {}
+    followed = [state for each in accounts if (state := kept.followed(each)) is not None]
+    shown, bounds = {state.account for state in followed}, (period.from_ns, period.to_ns)
+    for state in followed:
+        if funded := kept.given(state.account):
+            others = (AccountId(x.counterparty) for x in kept.postings(state.account, *bounds))
+            shown.update(each for each in others if each in funded)
+        for grant, payer in kept.sponsored(state.account).items():
+            found[grant] = f"grant for {opened.book.account_name(payer)}"
+    for owner in dict.fromkeys(state.owner for state in followed):
+        for given in sponsored_grants(opened.client, owner, *bounds, among=[*shown]):
+            grantee = opened.book.principal_name(given.terms.grantee)
+            found[grant_account(given.terms.grant)] = f"grant for {grantee}"
+    return found
+
+
+def name_texts(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+    """Maps name IDs to their text. An unregistered ID maps to its hex form."""
+    ids = sorted({NameId(name) for name in names if name})
+    found = opened.client.names.get(ids) if ids else {}
+    return {name: found[name].text if name in found else name.hex() for name in ids}
+
+
+def resolve_name_ids(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+    """Like `name_texts`, but appends the ID to a text that is ambiguous."""
+    texts = name_texts(opened, names)
+    counts = Counter(texts.values())
+    return {
+        name: text if counts[text] == 1 else f"{text} {name.hex()}" for name, text in texts.items()
+    }
+
+
+@contextmanager
+def open_projection(
+    opened: Session, accounts: list[AccountId], *, rebuild: bool
+) -> Iterator[Projection]:
+    """Opens and locks the local cache of account history. If `rebuild` is true, first clears the
+    data of `accounts`.
+
+    Commands share the lock. A rebuild takes it exclusively, so that other commands never see a
+    partly rebuilt cache.
+    """
+    path = opened.directory / FILE_NAME
+    with locked(path, is_shared=not rebuild), Projection(path, opened.client.ledger_id) as made:
+        if rebuild:
+            for account in accounts:
+                made.forget(account)
+        yield made
+
+
+@contextmanager
+def current_projection(
+    opened: Session, accounts: list[AccountId], from_ns: int, *, rebuild: bool
+) -> Iterator[tuple[Projection, Compared]]:
+    """Yields the updated cache and its comparison with the ledger, for a report from `from_ns` on.
+
+    If the update needs an unreachable archive, a temporary cache of the recent log takes its place.
+
+    Raises:
+        ArchiveUnavailable: The report itself needs the archive.
+    """
+    client = opened.client
+    with ExitStack() as stack:
+        kept = stack.enter_context(open_projection(opened, accounts, rebuild=rebuild))
+        try:
+            compared = compare(client, kept, accounts)
+        except ArchiveUnavailable:
+            now_ns = client.now_ns()
+            since_ns = now_ns - LOCAL_LOG_NS
+            if from_ns < since_ns + DAY_NS:
+                raise
+            path = Path(stack.enter_context(TemporaryDirectory())) / FILE_NAME
+            recent = RecentProjection(path, client, since_ns, min(from_ns, now_ns))
+            kept = stack.enter_context(recent)
+            if not recent.load(accounts):
+                raise
+            logging.getLogger("tallystick").warning(
+                "The ledger's archive is unreachable. The opening balances are derived from the "
+                "present ones, so the comparison with the ledger cannot reveal a missing record."
+            )
+            compared = compare(client, kept, accounts)
+        yield kept, compared

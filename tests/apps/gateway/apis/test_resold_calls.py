@@ -1,0 +1,57 @@
+"""A route's default cap applies only to calls that name none, and a vendor's cost stays hidden."""
+
+import json
+
+import pytest
+from tests.apps.gateway.conftest import HELLO
+
+from tallystick import Usage
+from tallystick_gateway.apis import APIS
+from tallystick_gateway.apis.base import ChargeReport
+from tallystick_gateway.settings import Route
+from tallystick_gateway.upstreams.estimates import new_tracker
+
+GIVEN = {"model": "m", "messages": HELLO, "input": "Hello!", "prompt": "Hello!"}
+COSTS = {"cost": 0.4711, "estimated_cost": 0.4711, "cost_details": {"upstream": 0.4711}}
+USAGE = {"usage": {"input_tokens": 3, "output_tokens": 1} | COSTS}
+
+
+def parse(api, default_output=None, **fields):
+    route = Route(upstream="http://127.0.0.1:1/v1", max_output=100, default_output=default_output)
+    required = {name: GIVEN[name] for name in ("model", *APIS[api].required)}
+    return APIS[api].parse(required | fields, {"m": route})
+
+
+@pytest.mark.parametrize("api", [name for name, each in APIS.items() if each.generates])
+def test_the_default_cap_is_below_the_ceiling(api):
+    asked = (None, -1, 5, 50, 500)
+    assert [parse(api, 10, max_tokens=each).cap for each in asked] == [10, 10, 5, 50, 100]
+    assert [parse(api, default).cap for default in (None, 500)] == [100, 100]
+
+
+@pytest.mark.parametrize("is_stream", [True, False])
+@pytest.mark.parametrize(
+    ("api", "events"),
+    [
+        ("chat/completions", [{"choices": [{"finish_reason": "stop"} | USAGE]}]),
+        ("chat/completions", [{"choices": [{"finish_reason": "stop"}], "x_groq": USAGE}]),
+        ("chat/completions", [{"choices": [], "cost": 0.4711} | USAGE]),
+        (
+            "messages",
+            [{"type": "message_start", "message": USAGE}, {"type": "message_delta"} | USAGE],
+        ),
+        (
+            "responses",
+            [{"type": f"response.{x}", "response": USAGE} for x in ("created", "completed")],
+        ),
+    ],
+)
+def test_a_vendors_cost_is_read_but_not_forwarded(api, events, is_stream):
+    request = parse(api, stream=is_stream, stream_options={"include_usage": True})
+    reader, charge = (
+        APIS[api].reader(request, new_tracker(request)),
+        ChargeReport(Usage({}), "1", {}),
+    )
+    sent = b"".join(reader.read_event(json.dumps(each).encode()) for each in events)
+    sent += reader.end_stream(charge) if is_stream else reader.response_body(charge)
+    assert (str(reader.vendor_cost.amount), b"4711" in sent) == ("0.4711", False)

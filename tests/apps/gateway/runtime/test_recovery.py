@@ -1,0 +1,240 @@
+"""Gateway startup with a journal, with open holds, and with neither."""
+
+import asyncio
+import os
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+from tests.apps.gateway.conftest import INPUT, OUTPUT, Place
+from tests.apps.gateway.waiting import until
+
+from tallystick import CaptureSource, ConfigurationError, HoldId, Meter, Usage
+from tallystick_gateway import Gateway
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
+from tallystick_gateway.billing.pricing import pricing_from_card
+from tallystick_gateway.errors import JournalFull
+
+HOLDS = [HoldId(bytes([number]) * 16) for number in range(4)]
+USED = RecordedUsage(Usage({Meter.INPUT: 5, Meter.OUTPUT: 7}), CaptureSource.GATEWAY_COUNTED)
+
+
+def begun(path: Path) -> Journal:
+    journal = Journal(path)
+    journal.compact()
+    return journal
+
+
+def test_journal_persists_open_holds(tmp_path: Path) -> None:
+    path = tmp_path / "journal"
+    journal = begun(path)
+    assert journal.is_new
+    for number, hold in enumerate(HOLDS):
+        journal.add(hold, OpenHold(number, "ab" * number))
+    journal.record(HOLDS[0], RecordedUsage(Usage({Meter.INPUT: 5})))
+    journal.record(HOLDS[0], USED)
+    journal.remove(HOLDS[1])
+    journal.remove(HOLDS[1])
+    again = Journal(path)  # the first one was killed
+    assert not again.is_new
+    assert again.open_holds == {
+        HOLDS[0]: OpenHold(0, "", USED),
+        HOLDS[2]: OpenHold(2, "abab"),
+        HOLDS[3]: OpenHold(3, "ababab"),
+    }
+    assert path.stat().st_mode & 0o077 == 0
+
+
+def test_truncated_last_journal_line_is_ignored(tmp_path: Path) -> None:
+    path = tmp_path / "journal"
+    begun(path).add(HOLDS[0], OpenHold(5))
+    whole = path.read_text()
+    for length in range(len(whole.splitlines()[0]) + 1, len(whole)):
+        path.write_text(whole[:length])
+        assert Journal(path).open_holds == {}
+    path.write_text(whole)
+    assert Journal(path).open_holds == {HOLDS[0]: OpenHold(5)}
+
+
+@pytest.mark.parametrize("line", ["open", "used xx 1", f"used {'00' * 16} 1 1", "sold 00", ""])
+def test_corrupt_journal_line_prevents_startup(tmp_path: Path, line: str) -> None:
+    path = tmp_path / "journal"
+    begun(path)
+    path.write_text(f"{path.read_text()}{line}\n")
+    with pytest.raises(ConfigurationError, match="Line 2 of"):
+        Journal(path)
+
+
+def test_journal_is_compacted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 2_000)
+    journal = begun(tmp_path / "journal")
+    for hold in HOLDS * 25:
+        journal.add(hold, OpenHold(1))
+        journal.record(hold, USED)
+        if hold != HOLDS[3]:
+            journal.remove(hold)
+        assert (tmp_path / "journal").stat().st_size < 3_000
+    assert Journal(tmp_path / "journal").open_holds == {HOLDS[3]: OpenHold(1, "", USED)}
+
+
+def test_full_disk_leaves_no_partial_journal_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal, write = begun(tmp_path / "journal"), os.write
+
+    def write_half(file: int, data: bytes) -> int:
+        if len(data) < 20:
+            raise OSError(28, "No space left on device")
+        return write(file, data[:-10])
+
+    monkeypatch.setattr(os, "write", write_half)
+    with pytest.raises(JournalFull, match="No space"):
+        journal.add(HOLDS[0], OpenHold(1))
+    monkeypatch.undo()
+    journal.add(HOLDS[1], OpenHold(2))
+    assert Journal(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(2)}
+
+
+def test_journal_keeps_working_if_compaction_runs_out_of_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def is_full(*_: object, **__: object) -> None:
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 200)
+    journal = begun(tmp_path / "journal")
+    with monkeypatch.context() as meanwhile:
+        meanwhile.setattr("tallystick_gateway.billing.hold_journal.write_text", is_full)
+        for hold in HOLDS * 3:
+            journal.add(hold, OpenHold(1))
+            journal.remove(hold)
+        journal.add(HOLDS[0], OpenHold(1))
+    assert Journal(tmp_path / "journal").open_holds == {HOLDS[0]: OpenHold(1)}
+
+
+async def hold(place: Place) -> HoldId:
+    """Creates a hold for the gateway's account, as if left by a killed process."""
+    market = place.market
+    assert place.card is not None
+    card = await market.client.cards.read(place.card)
+    assert card is not None
+    made = await market.client.holds.reserve(
+        market.payer_account,
+        market.payee_account,
+        500,
+        terms=pricing_from_card(card, "m-small", time.time_ns).terms,
+        expires_in_s=900,
+    )
+    return made.id
+
+
+async def test_startup_settles_holds_left_by_the_previous_process(place: Place) -> None:
+    used, unused, unnoted = [await hold(place) for _ in range(3)]
+    journal = begun(place.directory / "journal")
+    journal.add(used, OpenHold())
+    journal.record(used, RecordedUsage(Usage({Meter.INPUT: 7, Meter.OUTPUT: 3})))
+    journal.add(unused, OpenHold())
+    journal.add(HOLDS[0], OpenHold())  # the ledger has never seen it
+    journal.close()
+    assert place.held == 1_500
+    async with Gateway(place.settings()):
+        await until(lambda: place.held == 0)
+    assert place.earned == 7 * INPUT + 3 * OUTPUT
+    assert Journal(place.directory / "journal").open_holds == {}
+    assert unnoted
+
+
+async def test_open_holds_without_a_journal_prevent_startup(place: Place) -> None:
+    await hold(place)
+    with pytest.raises(ConfigurationError, match="journal is missing, but its account has 1 open"):
+        await Gateway(place.settings()).__aenter__()
+    with pytest.raises(ConfigurationError, match="journal is missing"):  # not only the first time
+        await Gateway(place.settings()).__aenter__()
+    async with Gateway(place.settings(), releases_strangers=True):
+        await until(lambda: place.held == 0)
+
+
+@pytest.mark.thorough
+async def test_second_gateway_in_the_same_directory_is_rejected(place: Place) -> None:
+    async with Gateway(place.settings()):
+        with pytest.raises(ConfigurationError, match="Another gateway is already running"):
+            await Gateway(place.settings()).__aenter__()
+    async with Gateway(place.settings()):
+        pass
+
+
+@pytest.mark.thorough
+async def test_gateway_refuses_to_start_from_a_copied_directory(
+    place: Place, tmp_path: Path
+) -> None:
+    """Both gateways would share one account and end each other's holds."""
+    place.model.stops_at = 2
+    copy = tmp_path / "copy"
+    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
+        hello = [{"role": "user", "content": "Hello!"}]
+        asking = asyncio.create_task(
+            client.chat.completions.create(model="m-small", messages=hello)
+        )
+        await until(lambda: place.model.sent == 2)
+        shutil.copytree(place.directory, copy)
+        with pytest.raises(ConfigurationError, match="copied") as caught:
+            await Gateway(place.settings(directory=copy)).__aenter__()
+        assert "--release" in caught.value.advice
+        place.model.goes_on.set()
+        await asking
+    assert place.charged[0][1] == 5
+    for releases in (True, False):  # moved, so no other gateway uses the account
+        async with Gateway(place.settings(directory=copy), releases_strangers=releases):
+            pass
+
+
+def test_a_journal_of_the_first_version_is_read(tmp_path: Path) -> None:
+    hold = HOLDS[1].hex()
+    lines = f"tallystick-gateway-journal 1\nopen {hold} 5 abcd\nused {hold} input=5,output=7 2\n"
+    (tmp_path / "journal").write_text(lines)
+    for _ in range(2):  # before and after it is rewritten
+        assert begun(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(5, "abcd", USED)}
+
+
+def test_a_quote_is_journaled_once(tmp_path: Path) -> None:
+    journal = begun(tmp_path / "journal")
+    for hold in HOLDS:
+        journal.add(hold, OpenHold(1, "abcdef"))
+    assert (tmp_path / "journal").read_text().count("abcdef") == 1
+    assert Journal(tmp_path / "journal").open_holds == dict.fromkeys(HOLDS, OpenHold(1, "abcdef"))
+
+
+async def test_startup_on_a_full_disk_charges_only_outstanding_usage(
+    place: Place, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def is_full(*_: object, **__: object) -> None:
+        raise OSError(28, "No space left on device")
+
+    journal, usage = begun(place.directory / "journal"), Usage({Meter.INPUT: 7})
+    charged, uncharged = await hold(place), await hold(place)
+    for each in (charged, uncharged):
+        journal.add(each, OpenHold())
+        journal.record(each, RecordedUsage(usage))
+    journal.close()
+    await place.market.client.holds.capture_usage(
+        charged, usage, final=True, signer=place.market.payee
+    )
+    monkeypatch.setattr("tallystick_gateway.billing.hold_journal.write_text", is_full)
+    async with Gateway(place.settings()):
+        await until(lambda: place.held == 0)
+    assert place.earned == 2 * 7 * INPUT
+    assert "not charged" not in caplog.text
+
+
+def test_the_fast_path_journals_the_same_usage(tmp_path: Path) -> None:
+    journal = begun(tmp_path / "journal")
+    for hold in HOLDS[:2]:
+        journal.add(hold, OpenHold())
+    journal.record(HOLDS[0], USED)
+    journal.record(HOLDS[1], RecordedUsage(Usage({Meter.INPUT: 5, Meter.OUTPUT: 1})))
+    journal.record_more(HOLDS[1], 2)
+    journal.compact()
+    journal.record_more(HOLDS[1], 6)
+    for each in (journal, Journal(tmp_path / "journal")):
+        assert [entry.used for entry in each.open_holds.values()] == [USED, USED]

@@ -1,0 +1,5 @@
+"""The commands are tested on the same fake cluster as the SDK."""
+
+from tests.client.conftest import _nodes_are_tried_in_order, market
+
+__all__ = ["_nodes_are_tried_in_order", "market"]

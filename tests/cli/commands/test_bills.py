@@ -1,0 +1,207 @@
+"""A charge can be explained, and corrected in the same terms."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from tests.cli.commands.command_line import Run, cluster, market, run
+
+from tallystick import CaptureSource, Client, parse_usage
+from tallystick.errors import InvalidArgument
+from tallystick_cli.support.cited_records import find_record
+from tallystick_cli.support.model_name_cache import FILE_NAME, cached_usage, look_up_usage
+from tallystick_cli.support.options import session
+
+__all__ = ["cluster", "market", "run"]  # fixtures
+
+PRICES = {"input_cost_per_token": 1.5e-6, "output_cost_per_token": 6e-6}
+BOOK = {"m-large": {"litellm_provider": "acme", "mode": "chat", **PRICES}}
+TOLD = "m-large: 2 input at 1.50 USD, 40 output at 6.00 USD a million"
+
+
+@pytest.fixture(autouse=True)
+def _market(market: object) -> None:
+    """Gives every test a buyer, Alice, and a seller, Bob."""
+
+
+@pytest.fixture
+def charged(run: Run, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Has Bob charge Alice for 40 tokens. Returns the sequence number."""
+    monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)
+    Path("book.json").write_text(json.dumps(BOOK))
+    published = run(
+        "card",
+        "publish",
+        "--from",
+        "book.json",
+        "--provider",
+        "acme",
+        "--in",
+        "0",
+        "-k",
+        "bob",
+        "--json",
+    )
+    card = published.json["cards"][0]["card"]
+    terms = ("--card", card, "--model", "m-large", "--tier", "standard")
+    hold = run("reserve", "till", "shop", "0.01", "USD", *terms, "-k", "alice", "--json")
+    usage = ("--usage", "input=2,output=40", "--final", "-k", "bob", "--json")
+    captured = run("capture", hold.json["hold"], *usage)
+    assert captured.exit_code == 0, captured.err
+    return str(captured.json["receipt"]["sequence"])
+
+
+def test_payer_and_payee_see_the_usage_of_a_charge(run: Run, charged: str) -> None:
+    assert f"for {TOLD}" in run("show", charged, "-k", "bob").out
+    assert f"-0.000243 USD\tshop, for {TOLD}" in run("show", charged, "-k", "alice").out
+    for account, key in (("till", "alice"), ("shop", "bob")):
+        lines = run("history", account, "-k", key).out.splitlines()
+        assert [f"for {TOLD}" in line for line in lines if "CAPTURE" in line].count(True) == 1
+
+
+def test_reprice_corrects_a_charge_by_usage(run: Run, charged: str) -> None:
+    again = run("reprice", charged, "--usage", "input=2,output=38", "-k", "bob")
+    assert again.exit_code == 0, again.err
+    assert "now costs 0.000231 USD; 0.000012 USD refunded" in again.out
+    for wrong in (("--usage", "x=1"), (), ("--usage", "input=1", "--model", "m-small")):
+        assert run("reprice", charged, *wrong, "-k", "bob").exit_code == 2
+    assert run("reprice", charged, "1", "USD", "--usage", "input=1", "-k", "bob").exit_code == 2
+
+
+def test_history_reports_when_more_records_exist(run: Run, charged: str) -> None:
+    assert charged
+    assert run("history", "till", "-n", "1", "-k", "alice").out.endswith(
+        "The newest 1; more with -n.\n"
+    )
+    whole = run("history", "till", "-k", "alice", "--json").json
+    assert not whole["more"]
+    count = len(whole["records"])
+    said = run("history", "till", "-n", str(count), "-k", "alice").out
+    assert said.endswith(f"{count} records.\n")
+
+
+def test_quote_uses_registered_model_and_meter_names(run: Run, charged: str) -> None:
+    assert charged
+    make = ("quote", "make", "alice", "5", "USD", "-k", "bob", "--json", "--price")
+    made = run(*make, "m-large:input=1.20")
+    assert made.exit_code == 0, made.err
+    assert made.json["lines"][0]["price"] == "1200000000"
+    assert "No models are registered as 'm-small'" in run(*make, "m-small:input=1").out
+    model = made.json["lines"][0]["model"]
+    terms = ("--quote", made.json["quote"], "--model", model, "-k", "alice", "--json")
+    hold = run("reserve", "till", "shop", "0.01", "USD", *terms)
+    assert hold.exit_code == 0, hold.err
+    used = f"{made.json['lines'][0]['meter']}=20"
+    said = run(
+        "capture", hold.json["hold"], "0.000024", "USD", "--used", used, "--json", "-k", "bob"
+    )
+    assert said.exit_code == 0, said.err
+    for account, key in (("till", "alice"), ("shop", "bob")):
+        told = "for m-large: 20 input at 1.20 USD a million"
+        assert told in run("history", account, "-n", "2", "-k", key).out
+
+
+def test_unknown_provider_is_named_in_the_error(charged: str) -> None:
+    assert charged
+    with Client.from_profile(Path(), key="alice") as client:
+        listing = client.cards.compare("input=1", providers=["shop"])
+    with pytest.raises(InvalidArgument, match="No provider has registered the name 'shop'"):
+        listing.cheapest()
+
+
+@pytest.fixture
+def estimated(run: Run, charged: str) -> str:
+    """Charges 0.000015 USD more for 10 estimated input tokens. Returns the sequence number."""
+    card = run("show", charged, "-k", "bob", "--json").json["effects"][0]["card"]
+    terms = ("--card", card, "--model", "m-large", "--tier", "standard")
+    hold = run("reserve", "till", "shop", "0.01", "USD", *terms, "-k", "alice", "--json").json
+    with Client.from_profile(Path(), key="bob") as client:
+        priced = client.holds.capture_usage(
+            bytes.fromhex(hold["hold"]),
+            parse_usage("input=10"),
+            final=True,
+            source=CaptureSource.GATEWAY_COUNTED,
+        )
+    return str(priced.receipt.sequence)
+
+
+@pytest.mark.thorough
+def test_only_estimated_charges_are_marked_as_estimated(
+    run: Run, charged: str, estimated: str
+) -> None:
+    for key in ("alice", "bob"):
+        assert "estimated usage" in run("show", estimated, "-k", key).out
+        assert "estimate" not in run("show", charged, "-k", key).out
+    assert run("show", estimated, "-k", "bob", "--json").json["records"][0]["estimated"]
+    lines = run("history", "till", "-k", "alice").out.splitlines()
+    assert {line.split()[0] for line in lines if "estimated usage" in line} == {estimated}
+    records = run("history", "till", "-k", "alice", "--json").json["records"]
+    assert [str(each["sequence"]) for each in records if each["estimated"]] == [estimated]
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("estimated")
+def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
+    views = [("till", "bob"), ("till", "alice"), ("alice", "alice")]
+    reports = [run("bill", name, "-k", key, "--json").json for name, key in views]
+    assert [each["view"] for each in reports] == ["seller", "buyer", "buyer"]
+    for report in reports[1:]:
+        (share,) = report["bills"][0]["models"][0].pop("providers")
+        assert share["provider"] == "shop"
+    assert reports[0]["bills"] == reports[1]["bills"] == reports[2]["bills"]
+    (bill,) = reports[0]["bills"]
+    assert (bill["total"], bill["estimated_charges"]) == ("258000", 1)
+    assert bill["estimated_amount"] == "15000"
+    for name, key in views:
+        ending = "0.000258 USD. Includes 1 estimated charge (0.000015 USD).\n"
+        assert run("bill", name, "-k", key).out.endswith(ending)
+    for seller in ((), ("shop",)):
+        hint = "you were charged 0.000258 USD: tallystick bill alice"
+        assert hint in run("bill", *seller, "-k", "alice").out
+
+
+def test_charge_usage_is_shown_after_its_hold_is_pruned(run: Run, charged: str, monkeypatch):
+    monkeypatch.setattr(
+        "tallystick_cli.support.charge_descriptions.Bills.load_terms", lambda *_: None
+    )
+    for key in ("alice", "bob"):
+        assert f"for {TOLD}" in run("show", charged, "-k", key).out
+    assert run("show", charged, "-k", "alice", "--json").json["description"] == TOLD
+
+
+def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated: str) -> None:
+    with session(None, Path("alice")) as opened:
+        account = opened.book.account("till")
+        entry = find_record(opened, account, int(estimated))
+        # The fake node signs no checkpoints, so this stands in for a signed receipt.
+        receipt = SimpleNamespace(
+            record=entry.data + entry.conts,
+            sequence=entry.sequence,
+            timestamp_ns=entry.timestamp_ns,
+        )
+        assert cached_usage(Path(), receipt, "origin").text.startswith("10 of meter ")
+        online = look_up_usage(opened, account, receipt, "origin")
+    assert online.text == "m-large: 10 input at 1.50 USD a million"
+    offline = cached_usage(Path(), receipt, "origin")
+    assert (offline.text, offline.data) == ("m-large: 10 input", online.data)
+    assert cached_usage(Path(), receipt, "another ledger").data["model"] is None
+    Path(FILE_NAME).write_text("damaged")
+    assert cached_usage(Path(), receipt, "origin").data["meters"][0]["quantity"] == "10"
+
+
+def test_a_refund_after_a_full_payout_says_what_is_missing(run: Run, charged: str) -> None:
+    assert run("transfer", "shop", "till", "0.000243", "USD", "-k", "bob").exit_code == 0
+    ran = run("refund", charged, "0.0001", "USD", "-k", "bob")
+    assert "shop has 0.00 USD available, 0.0001 USD is needed" in ran.err
+    assert "Keep a reserve" in ran.err
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("charged")
+def test_a_bill_says_which_transfers_it_leaves_out(run: Run) -> None:
+    assert "Not included" not in run("bill", "-k", "bob").out
+    assert run("transfer", "till", "shop", "7", "USD").exit_code == 0
+    for customer in ((), ("till",)):
+        assert "Not included: 7.00 USD" in run("bill", *customer, "-k", "bob").out
+    assert "Not included" not in run("bill", "-k", "alice").out
