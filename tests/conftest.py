@@ -19,6 +19,7 @@ import gc
 import os
 import re
 import signal
+import sys
 import time
 from collections.abc import Generator
 from functools import cache
@@ -29,6 +30,7 @@ from zlib import crc32
 import pytest
 from hypothesis import HealthCheck, settings
 from tests import extended
+from tests.fork_server.client import ForkClient, running_server
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
@@ -50,6 +52,7 @@ _USES_DAYS: Final = (
     "tests/cluster/test_hub_guide.py",
 )
 _KILLS_NODES: Final = ("tests/cli/admin/", "tests/cluster/", "tests/demo/", "tests/node/processes/")
+_FORK_CLIENT: Final = pytest.StashKey[ForkClient]()
 _LAST_MODULE: Final = pytest.StashKey[Path]()
 
 settings.register_profile(
@@ -92,6 +95,22 @@ def pytest_configure() -> None:
 def repository_root() -> Path:
     """The directory that holds pyproject.toml."""
     return ROOT
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtestloop(session: pytest.Session) -> Generator[None, object, object]:
+    """Runs a fork server beside the tests, if any of them starts nodes."""
+    is_needed = any(each.get_closest_marker("cluster") for each in session.items)
+    if not is_needed or session.config.option.collectonly or sys.platform != "linux":
+        return (yield)
+    with running_server() as session.stash[_FORK_CLIENT]:
+        return (yield)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if client := item.session.stash.get(_FORK_CLIENT, None):
+        client.is_enabled = not any(map(item.get_closest_marker, ("install", "unforked")))
 
 
 class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no types
