@@ -28,7 +28,6 @@ from tallystick_ledger.records import Capture, Record, decode, head_fields
 _R = TypeVar("_R", bound=Record)
 # Per million tokens, in a unit with three decimals: 2 and 8 minor units per token.
 INPUT, OUTPUT = 2, 8
-NEXT_PRICES_S = 20
 PRICES = {"input": "2000", "output": "8000"}
 MODEL = {"model": "m-small"}
 HELLO = [{"role": "user", "content": "Hello!"}]
@@ -66,7 +65,6 @@ class Place:
     api_key: str
     shop: Shop
     card: CardId | None = None  # the shop's card for m-small, with the same prices
-    next_card: CardId | None = None  # its successor after NEXT_PRICES_S, at 1 and 10
     ahead_ns: int = 0  # offset of the ledger's clock
 
     def settings(self, route: dict[str, Any] | None = None, **more: Any) -> Settings:
@@ -150,14 +148,6 @@ async def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         market = await populate(cluster)
         shop = await Shop.open(market)
         card = await small_card(shop)
-        lines = [shop.line("m-small", "input", 10**6), shop.line("m-small", "output", 10**7)]
-        next_card = await market.client.cards.publish(
-            market.unit,
-            lines,
-            effective_in_s=(time.time_ns() - cluster.clock.now_ns) / 10**9 + NEXT_PRICES_S,
-            supersedes=card,
-            signer=market.payee,
-        )
         (tmp_path / "genesis.bin").write_bytes(cluster.genesis.encode())
         write_key_file(tmp_path / "operator.key", KeyFile(OPERATOR))
         endpoints = tuple(cluster.endpoints)
@@ -172,8 +162,7 @@ async def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         payee = market.payee
         write_key_file(directory / "meter.key", KeyFile(payee.key, payee.principal, "shop"))
         payer = Payer(market.payer_account, market.payer.principal, market.payer)
-        made = Place(market, model, directory, "", shop)
-        made.card, made.next_card = card, next_card.id
+        made = Place(market, model, directory, "", shop, card)
         clock = type(cluster.clock)
         monkeypatch.setattr(clock, "__call__", lambda _: time.time_ns() + made.ahead_ns)
         made.api_key = made.key_for(payer, "ann")

@@ -4,13 +4,16 @@ import asyncio
 
 import openai
 import pytest
-from tests.apps.gateway.conftest import INPUT, NEXT_PRICES_S, OUTPUT, PRICES, Place
+from tests.apps.gateway.conftest import INPUT, OUTPUT, PRICES, Place
 from tests.apps.gateway.fake_model import PROMPT_TOKENS
+from tests.client.resources.sellers import NOTICE_NS
+from tests.earlier_clock import behind_ns
 
 from tallystick import Client, ConfigurationError, NameKind, Overrun
 from tallystick_gateway import ApiKeys, Gateway, issue_mandated_key
 from tallystick_ledger.records import Reserve
 
+__all__ = ["behind_ns"]
 HELLO = [{"role": "user", "content": "Hello!"}]
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
 MANDATED = 600
@@ -35,10 +38,13 @@ async def test_route_without_prices_uses_the_current_rate_card(place: Place) -> 
     assert place.earned == PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
 
-async def test_new_prices_need_no_restart_and_fail_no_call(place: Place) -> None:
+async def test_new_prices_need_no_restart_and_fail_no_call(place: Place, behind_ns) -> None:
+    shop = place.shop
+    lines = [shop.line("m-small", "input", 10**6), shop.line("m-small", "output", 10**7)]
     async with Gateway(place.settings(BY_CARD)) as gateway, place.client(gateway) as client:
         await call(client)
-        place.ahead_ns = (NEXT_PRICES_S + 5) * 10**9  # the gateway does not know that yet
+        next_card = await shop.publish(lines, supersedes=place.card)
+        behind_ns[0] -= NOTICE_NS  # the gateway does not know the card yet
         before = place.earned
         await call(client)
         await call(client)
@@ -48,7 +54,7 @@ async def test_new_prices_need_no_restart_and_fail_no_call(place: Place) -> None
     assert refused.card == place.card
     assert first == second
     assert first is not None
-    assert first.card == place.next_card
+    assert first.card == next_card
 
 
 @pytest.mark.thorough
