@@ -101,7 +101,7 @@ FOLDER_LAYERS: Final = {
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """
         * distance drivers session concurrency report history growth swarm run rate_sweep baselines
-        options gateway scaling bench
+        options archive gateway scaling bench
     """,
     "tallystick_cli": "support * commands",
     "tallystick.prices": "data * adapters",

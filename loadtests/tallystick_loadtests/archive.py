@@ -1,21 +1,22 @@
 """Measures what `[archive]` and `backup --follow` cost a cluster under full load.
 
-    python -m tests.cluster.measure_archive
+    python -m tallystick_loadtests.archive
 
 Clusters with and without an archive take turns. Each figure is the median over the pairs.
 """
 
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
+from typing import Final
 
 from rich.console import Console
-from tests.apps.gateway.processes import TALLYSTICK
 
 from tallystick import Client, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
@@ -23,27 +24,32 @@ from tallystick_cluster.layout import CLIENT_DIRECTORY, ClusterLayout, write_cli
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_ledger.ids import operator_principal
 from tallystick_ledger.records.kinds import Scope
+from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import START_TIMEOUT_S, Session
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE
 
-PAIRS, SECONDS = 3, 8
+PAIRS: Final = 3
+SECONDS: Final = 8
+CATCH_UP_TIMEOUT_S: Final = 300
+TALLYSTICK: Final = Path(sys.executable).with_name("tallystick")
 
 
 @contextmanager
 def archiving(layout: ClusterLayout, archive: Path) -> Iterator[None]:
     """Restarts the nodes with an archive, and runs its writer."""
     key, key_path = SigningKey(os.urandom(32)), layout.directory / "audit.key"
-    options = {"tls": layout.ca_pem, "signer": layout.operator_key}
-    with Client(layout.endpoints, layout.genesis, **options) as client:
+    with Client(
+        layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
+    ) as client:
         client.keys.add(key, Scope.AUDIT)
     operator = operator_principal(layout.ledger_id, 0)
     write_key_file(key_path, new_key_file(key.seed, "audit", operator))
     write_client_profile(layout)
     profile = layout.directory / CLIENT_DIRECTORY
-    command = [TALLYSTICK, "backup", archive, "-p", profile, "-k", key_path]
+    command: list[str | Path] = [TALLYSTICK, "backup", archive, "-p", profile, "-k", key_path]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
     stop_nodes(layout)
     for node in layout.nodes:
@@ -55,7 +61,8 @@ def archiving(layout: ClusterLayout, archive: Path) -> Iterator[None]:
         try:
             time.sleep(2)  # for its imports
             yield
-            assert writer.poll() is None
+            if writer.poll() is not None:
+                raise InvalidRunError(f"The archive's writer exited with {writer.returncode}.")
         finally:
             writer.kill()
 
@@ -82,7 +89,8 @@ def measure_pair(profile: Profile) -> tuple[float, float, float]:
             outcome = session.step(SECONDS).outcome
             ended_s = time.monotonic()
             while Backup(archive).contents.next_sequence < first + outcome.ok_records:
-                assert time.monotonic() - ended_s < 300, "The writer does not catch up."
+                if time.monotonic() - ended_s > CATCH_UP_TIMEOUT_S:
+                    raise InvalidRunError("The archive's writer does not catch up.")
                 time.sleep(0.1)
             behind_s = time.monotonic() - ended_s
     rate = outcome.ok_records / outcome.elapsed_s
