@@ -13,6 +13,7 @@ import pytest
 import pytest_asyncio
 from tests.apps.gateway import fake_model
 from tests.apps.gateway.fake_model import FakeModel
+from tests.apps.gateway.prepared_database import copy_empty_database
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import OPERATOR, FakeCluster
 from tests.client.resources.sellers import Shop, small_card
@@ -159,6 +160,7 @@ async def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         book.save()
         directory = tmp_path / "gateway"
         directory.mkdir()
+        copy_empty_database(directory)
         payee = market.payee
         write_key_file(directory / "meter.key", KeyFile(payee.key, payee.principal, "shop"))
         payer = Payer(market.payer_account, market.payer.principal, market.payer)

@@ -1,5 +1,6 @@
 """Runs a private PostgreSQL server on loopback, which a test can kill and restart."""
 
+import atexit
 import os
 import pwd
 import shutil
@@ -9,6 +10,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -43,8 +45,10 @@ class PostgreSQL:
             user = users.get("postgres") or users["nobody"]
             os.chown(directory, user.pw_uid, user.pw_gid)
             self._options |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
-        (directory / "password").write_text(PASSWORD)
-        (directory / "password").chmod(0o644)
+
+    def run_initdb(self) -> None:
+        (self._directory / "password").write_text(PASSWORD)
+        (self._directory / "password").chmod(0o644)
         options = f"-D data -U {USER} -A scram-sha-256 --pwfile password -E UTF8 --no-locale -N"
         initdb = self._spawn("initdb", *options.split())
         assert initdb.wait() == 0, self._log
@@ -130,11 +134,21 @@ def running() -> Iterator[PostgreSQL]:
     """Yields a running server. Its data is outside pytest's directories, which are private."""
     with tempfile.TemporaryDirectory(prefix="tallystick-postgresql-") as directory:
         server = PostgreSQL(Path(directory))
+        subprocess.run(["cp", "-a", f"{_prepared_server().name}/data", directory], check=True)
         try:
             server.start()
             yield server
         finally:
             server.stop()
+
+
+@cache
+def _prepared_server() -> tempfile.TemporaryDirectory:
+    """Runs `initdb` once, in a directory that lasts as long as this process."""
+    folder = tempfile.TemporaryDirectory(prefix="tallystick-postgresql-")
+    atexit.register(folder.cleanup)
+    PostgreSQL(Path(folder.name)).run_initdb()
+    return folder
 
 
 def _find_programs() -> Path:
