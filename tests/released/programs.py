@@ -82,8 +82,12 @@ def build(commit: str) -> Program:
 
 
 def build_last() -> Program:
-    """Builds the last release with this checkout's Python packages and compiled crates."""
-    directory = _sources([*RELEASES.values()][-1])
+    return build_release([*RELEASES][-1])
+
+
+def build_release(version: str) -> Program:
+    """Builds a release with this checkout's Python packages and compiled crates."""
+    directory = _sources(RELEASES[version])
     if not any(directory.glob("core/python/tallystick_core/*.so")):
         _compile_core(directory)
     environment = directory / "environment"

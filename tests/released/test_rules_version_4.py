@@ -10,7 +10,7 @@ from tests.apps.gateway.processes import ACME, SHOP, whose
 from tests.apps.gateway.replica_processes import replica
 from tests.apps.gateway.runtime.worker_shop import cost, home, shop  # noqa: F401 - fixtures
 from tests.campaign.operator_actions import run
-from tests.released.programs import build_last
+from tests.released.programs import build_release
 
 from tallystick.keys.keyfile import KeyFile, write_key_file
 
@@ -46,7 +46,7 @@ with ts.Client.from_profile(sys.argv[1], key="watcher") as client:
 @pytest.fixture(scope="module")
 def release(home):  # noqa: F811
     """The release, after it has made a backup and the ledger has used every change of the rules."""
-    old = build_last()
+    old = build_release("0.7.0")
 
     def type_in(*lines):
         for line in lines:
