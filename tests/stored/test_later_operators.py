@@ -3,15 +3,13 @@
 import shutil
 import sys
 from contextlib import contextmanager
-from pathlib import Path
 from subprocess import Popen
 
 import pytest
 from tests.campaign.operator_actions import CommandError, run
-from tests.stored.unpacking import unpack
+from tests.stored.unpacking import move_to_free_ports, unpack
 
 from tallystick import Client, ReferenceUsed
-from tallystick_cluster.layout import free_addresses
 
 pytestmark = pytest.mark.cluster
 BOBS_BALANCE = 13_250_000_000
@@ -23,10 +21,7 @@ def stored(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("TALLYSTICK_PROFILE", "c")
     shutil.rmtree("genesis-keys")
-    # The stored ports are among those that the system gives to outgoing connections.
-    for port, address in zip((39521, 46511, 39821, 39721), free_addresses(4), strict=True):
-        for file in Path().rglob("*.toml"):
-            file.write_text(file.read_text().replace(f"127.0.0.1:{port}", address))
+    move_to_free_ports(tmp_path, 39521, 46511, 39821, 39721)
 
 
 @contextmanager

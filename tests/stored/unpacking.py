@@ -1,11 +1,13 @@
 """Unpacks the data that a release wrote, so that it starts on any date."""
 
+import re
 import tarfile
 import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from tallystick_admin import pki
+from tallystick_cluster.layout import free_addresses
 
 DATA = Path(__file__).parent / "data"
 # Some tests move the clock forward by months. A certificate that outlasts them stays as it is.
@@ -20,6 +22,14 @@ def unpack(name: str, directory: Path) -> None:
     for settings in directory.rglob("node.toml"):
         # Otherwise a node refuses to lead once its last block is more than a year old.
         settings.write_text(f"{settings.read_text()}\n[raft]\nlead_with_any_clock = true\n")
+
+
+def move_to_free_ports(directory: Path, *ports: int) -> None:
+    """Replaces stored ports that the system may have given to outgoing connections."""
+    free = dict(zip(map(str, ports), free_addresses(len(ports)), strict=True))
+    stored = re.compile(rf"[0-9.]+:({'|'.join(free)})")
+    for file in directory.rglob("*.toml"):
+        file.write_text(stored.sub(lambda found: free[found[1]], file.read_text()))
 
 
 def has_expired(name: str) -> bool:
