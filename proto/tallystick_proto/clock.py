@@ -21,10 +21,12 @@ JUMP_WAIT_NS: Final = 600 * 10**9
 # The two system clocks are not read at the same instant.
 _JITTER_NS: Final = 10_000_000
 # Unlike Linux's monotonic clock, that of macOS counts the time in suspension.
-_BOOT_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_BOOT_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 
 def since_boot_ns() -> int:
+    if _BOOT_CLOCK is None:  # Windows, whose monotonic clock counts the time in suspension
+        return time.monotonic_ns()
     return time.clock_gettime_ns(_BOOT_CLOCK)
 
 

@@ -8,17 +8,21 @@ import time
 from pathlib import Path
 
 import pytest
+from tests.apps.gateway import processes
 
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import NodeIdentity
 
-AS_ON_WINDOWS = """
-import asyncio, concurrent.futures.thread, errno, os, pathlib, random, sys
-from unittest.mock import Mock
-del os.fork, os.register_at_fork, os.getegid, os.getgroups
-locking = Mock(side_effect=[OSError(errno.EDEADLK, "still locked"), None])
-sys.modules.update(fcntl=None, resource=None, uvloop=None, msvcrt=Mock(locking=locking))
+AS_ON_WINDOWS = Path(__file__).with_name("as_on_windows.py").read_text()
+USE_THE_SDK = """
+import pathlib, pkgutil, tallystick, tallystick_cli
+from tallystick_proto.clock import since_boot_ns
+
+assert 0 < since_boot_ns() <= since_boot_ns()
+for package in (tallystick, tallystick_cli):
+    for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+        importlib.import_module(module.name)
 
 from tallystick import AsyncClient, Client
 from tallystick.keys.keyfile import existing_or_new, read_key_file
@@ -30,13 +34,43 @@ with locked(path):
 with locked(path, is_shared=True), locked(path, is_shared=True):
     path.chmod(0o666)
     assert read_key_file(path).key.seed == made.key.seed
-assert locking.call_count == 2
+assert sys.modules["msvcrt"].locking.call_count == 2
+"""
+RUN_COMMANDS = """
+from tallystick_cli import main
+
+for line in sys.argv[1:]:
+    sys.argv = ["tallystick", *line.split()]
+    try:
+        main()
+    except SystemExit as end:
+        assert not end.code, line
 """
 
 
 @pytest.mark.thorough
 def test_the_sdk_imports_locks_and_reads_keys_without_unix_functions(tmp_path):
-    subprocess.run([sys.executable, "-c", AS_ON_WINDOWS], cwd=tmp_path, check=True)
+    subprocess.run([sys.executable, "-c", AS_ON_WINDOWS + USE_THE_SDK], cwd=tmp_path, check=True)
+
+
+@pytest.mark.thorough
+@pytest.mark.cluster
+def test_the_sdks_commands_pay_without_unix_functions(tmp_path):
+    lines = (
+        "--help-all",
+        "principal new ann ben",
+        "unit new EUR --issuer ann",
+        "account open ann --unit EUR",
+        "account open ben --unit EUR",
+        "issue ann.eur 5 EUR -k ann",
+        "transfer ann.eur ben.eur 2 EUR -k ann",
+        "statement --principal ben -k ben",
+        "account show ben.eur -k ben",
+    )
+    command, home = [sys.executable, "-c", AS_ON_WINDOWS + RUN_COMMANDS, *lines], tmp_path / "home"
+    with processes.ledger(home, 1):
+        printed = subprocess.check_output(command, cwd=home, text=True)
+    assert "ben.eur can spend 2.00 EUR" in printed
 
 
 def test_a_node_loads_its_certificate_without_memfd_or_a_temporary_folder(tmp_path, monkeypatch):

@@ -32,6 +32,11 @@ def parse_public_key(text: str, where: str) -> bytes:
 
 def sign(public_key: bytes, message: bytes) -> bytes:
     """Raises ConfigurationError if the agent is unreachable, or refuses."""
+    if not hasattr(socket, "AF_UNIX"):
+        raise ConfigurationError(
+            f"The key {public_key.hex()} is in ssh-agent, which the SDK cannot reach on Windows.",
+            advice="Use a key file with a passphrase.",
+        )
     advice = "Start ssh-agent, set SSH_AUTH_SOCK, and add the key with ssh-add."
     if not (path := os.environ.get("SSH_AUTH_SOCK")):
         raise ConfigurationError(
