@@ -28,7 +28,7 @@ from tallystick_cli.support.options import AmountOptions
 from tallystick_cli.support.output import Table
 from tallystick_cli.support.payout_cells import Payer, quote
 from tallystick_cli.support.payout_file import PayoutFile, PayoutRow, read_payout
-from tallystick_cli.support.payout_history import check_history, has_paid
+from tallystick_cli.support.payout_history import check_history, has_paid, similar_keys_of
 from tallystick_cli.support.payout_keys import (
     COMMON_SPELLINGS,
     MARKED_SPELLINGS,
@@ -94,7 +94,7 @@ def pay_file(options: AmountOptions, account: str, path: Path, *, dry_run: bool)
         if due:
             _require_funds(opened, payer, due)
         if due and not dry_run:
-            _confirm(options, opened, payer, due, len(file.rows))
+            _confirm(options, opened, payer, due, file)
             outcomes |= dict.fromkeys((row.line for row in due), _NOT_SENT)
             with suppress(KeyboardInterrupt):
                 _pay(opened, payer, due, outcomes)
@@ -211,8 +211,21 @@ def _check_due_rows(
             f"that differs from {quote(row.key)} only by a comment mark or by punctuation. Delete "
             "the row, or give a further payment a new key."
         )
+    _find_look_alikes(opened, payer, file, due)
     check_history(opened, payer, file, due)
+    file.notices += (x for line, x in sorted(file.look_alikes.items()) if line not in file.problems)
     file.problems = dict(sorted(file.problems.items()))
+
+
+def _find_look_alikes(
+    opened: Session, payer: Payer, file: PayoutFile, due: Sequence[PayoutRow]
+) -> None:
+    similar = similar_keys_of(due)
+    found = _find_spellings(opened, [key for _, key in similar], ["{}"])
+    for (row, key), uses in zip(similar, found, strict=True):
+        for use in uses:
+            if has_paid(use.record, payer, row):
+                file.add_look_alike(row, key, use.sequence)
 
 
 def _uses_with_other_marks(
@@ -277,15 +290,21 @@ def _require_funds(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> N
 
 
 def _confirm(
-    options: AmountOptions, opened: Session, payer: Payer, due: Sequence[PayoutRow], count: int
+    options: AmountOptions,
+    opened: Session,
+    payer: Payer,
+    due: Sequence[PayoutRow],
+    file: PayoutFile,
 ) -> None:
     """Shows the count and the total, and asks on a terminal. Raises `typer.Abort` for no."""
     total, name = sum(row.amount for row in due), opened.book.account_name(payer.account)
+    count = len(file.rows)
     rows = counted(count, "row") if len(due) == count else f"{len(due)} of {count} rows"
     if not options.as_json:
         typer.echo(for_terminal(f"To pay from {name}: {rows}, {payer.format(total)}."), err=True)
     if opened.asks and sys.stdin.isatty() and sys.stderr.isatty():
-        typer.confirm("Continue?", abort=True, err=True)
+        repeated = f"{counted(len(file.look_alikes), 'row')} may have been paid already. Pay again?"
+        typer.confirm(repeated if file.look_alikes else "Continue?", abort=True, err=True)
 
 
 def _pay(

@@ -51,6 +51,7 @@ class PayoutFile:
         problems: Why nothing may be paid.
         unstable_keys: The keys that a spreadsheet could change. Each has a problem too.
         doubts: Problems that apply unless the ledger has already paid the row as it was read.
+        look_alikes: A warning for each unpaid row that a similar key seems to have paid.
         notices: What the user should know before paying.
     """
 
@@ -58,7 +59,15 @@ class PayoutFile:
     problems: dict[int, str] = field(default_factory=dict)
     unstable_keys: dict[int, str] = field(default_factory=dict)
     doubts: dict[int, str] = field(default_factory=dict)
+    look_alikes: dict[int, str] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
+
+    def add_look_alike(self, row: PayoutRow, paid_key: str, sequence: int | None) -> None:
+        self.look_alikes[row.line] = (
+            f"Warning: the key {quote(row.key)} in line {row.line} resembles {quote(paid_key)}, "
+            f"with which record {sequence} paid the same amount to the same payee. An edited key "
+            "is a new payment."
+        )
 
 
 def read_payout(path: Path, payer: Payer) -> PayoutFile:
@@ -158,6 +167,11 @@ class _RowReader:
         ]
         if names:
             self._file.notices.append(f"Ignored columns: {', '.join(names)}.")
+        self._file.notices += (
+            f"The column {quote(column.heading)} seems to name currencies, but not that of the "
+            f"amounts. All amounts are paid in {self._payer.unit.symbol}."
+            for column in self._units.unrelated
+        )
 
     def _is_total(self, row: int) -> bool:
         key, payee = self._columns.key.cells[row], self._columns.payee.cells[row]

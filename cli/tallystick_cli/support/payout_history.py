@@ -1,6 +1,7 @@
 """Searches the payer's history for rows that were paid before the ledger forgot their keys."""
 
 import time
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -15,12 +16,14 @@ from tallystick_cli.support.payout_keys import (
     COMMON_SPELLINGS,
     MARKED_SPELLINGS,
     RARE_SPELLINGS,
+    similar_keys,
     unmarked_forms,
 )
 from tallystick_cli.support.progress import progress
 from tallystick_cli.support.session import Session
 from tallystick_ledger.records import Kind, Transfer
 
+_SimilarKeys = defaultdict[int, list[tuple[PayoutRow, str]]]  # by reference
 _ADVICE: Final = (
     "A row that was paid earlier would be paid again. Delete old rows, or look them up: "
     "tallystick history ACCOUNT --reference KEY"
@@ -37,6 +40,12 @@ def has_paid(record: object, payer: Payer, row: PayoutRow) -> bool:
     )
 
 
+def similar_keys_of(due: Sequence[PayoutRow]) -> list[tuple[PayoutRow, str]]:
+    """Pairs the first rows with the keys that resemble theirs. Each pair costs a lookup."""
+    first = due[: limits.MAX_KEYS_PER_LOOKUP]
+    return [(row, key) for row in first for key in similar_keys(row.key)]
+
+
 def check_history(
     opened: Session, payer: Payer, file: PayoutFile, due: Sequence[PayoutRow]
 ) -> None:
@@ -49,9 +58,11 @@ def check_history(
     try:
         if not _has_records_before(opened, payer, covered_ns):
             return
-        rows = _rows_by_reference(due)
+        rows, similar = _rows_by_reference(due), _SimilarKeys(list)
+        for row, key in similar_keys_of(due):
+            similar[reference_number(key)].append((row, key))
         for page in _transfers_before(opened, payer, covered_ns):
-            _refuse_paid_rows(page, rows, payer, file)
+            _find_paid_rows(page, rows, similar, payer, file)
             covered_ns = page.records[-1].timestamp_ns if page.records else covered_ns
             if not page.page_token:
                 file.notices.append(
@@ -102,13 +113,20 @@ def _transfers_before(opened: Session, payer: Payer, until_ns: int) -> Iterator[
             update(count, None)
 
 
-def _refuse_paid_rows(
-    page: RecordPage, rows: dict[int, PayoutRow], payer: Payer, file: PayoutFile
+def _find_paid_rows(
+    page: RecordPage,
+    rows: dict[int, PayoutRow],
+    similar: _SimilarKeys,
+    payer: Payer,
+    file: PayoutFile,
 ) -> None:
     for entry in page.records:
         record = entry.record
         if not isinstance(record, Transfer) or not record.unique:
             continue
+        for edited, key in similar.get(record.reference, ()):
+            if has_paid(record, payer, edited):
+                file.add_look_alike(edited, key, entry.sequence)
         row = rows.get(record.reference)
         if row is not None and has_paid(record, payer, row):
             file.problems[row.line] = (

@@ -31,6 +31,11 @@ MARKED_SPELLINGS: Final = ("#{}", "# {}", "//{}", "// {}", ";{}", "; {}")
 _COMMENT_MARK: Final = re.compile(r"(?:(?:#|//+|;)\s*)*")
 _LEADING_PUNCTUATION: Final = re.compile(r"[\W_]*")
 _STRAY_CHARACTERS: Final = "\"'`*~ "
+_WORD: Final = re.compile(r"[^\s()\[\]:,;]+")
+_FIRST_WORD: Final = re.compile(r"^[\W_]*[A-Za-z]+[\W_]+")
+_LAST_WORD: Final = re.compile(r"[\W_]+[A-Za-z]+[\W_]*$")
+# Each word of a key takes up to four lookups.
+_MAX_WORDS: Final = 6
 
 
 def comment_mark(cell: str) -> str:
@@ -51,6 +56,14 @@ def unmarked_forms(key: str) -> list[str]:
         forms.add(re.split(r"[\s:]", key)[-1])
     forms |= {each.replace('"', "").strip(_STRAY_CHARACTERS) for each in forms}
     return sorted(each for each in forms - {key, ""} if not key_problem(each))
+
+
+def similar_keys(key: str) -> list[str]:
+    """Returns what a key may have been before somebody added words or changed its case."""
+    shorter = _FIRST_WORD.sub("", key), _LAST_WORD.sub("", key)
+    forms = {key, *_WORD.findall(key)[:_MAX_WORDS], *(x for x in shorter if not x.isdecimal())}
+    forms |= {case(each) for each in forms for case in (str.lower, str.upper, str.capitalize)}
+    return sorted(each for each in forms - {key} if each.strip("0-") and not key_problem(each))
 
 
 def key_problem(key: str) -> str:

@@ -5,6 +5,8 @@
 | a title above the header | must be the account's unit |
 | the amount's heading or cell | must be the account's unit, and states it |
 | a column `currency` or `Amount in`, or a column `unit` that is about money | the same |
+| `invoice ccy` beside `invoice total` | a notice |
+| a column such as `team`, which is not about money and never names the account's unit | a notice |
 | any other column of currencies | must be the account's unit, unless the row's unit is stated |
 """
 
@@ -29,6 +31,19 @@ _CURRENCY_HEADING: Final = re.compile(
     "currenc|ccy|^(asset|token|coin)(code|symbol)?$|denom|devise|divisa|mone[dt]a|moeda|[vw]aluta"
     "|w(ä|ae?)hrung|валюта|[币幣]|通貨|통화"
 )
+_CURRENCY_WORD: Final = re.compile("currency(code)?|ccy|curr?$|w(ä|ae?)hrung|币种|货币")
+# A currency belongs to a column of sums, and not to one such as `invoice number`.
+_SUM_WORD: Final = re.compile(
+    "total|amount|amt|sum(me)?|value|price|cost|fee|tax|net|gross|balance|betrag|金额|总额"
+)
+_PAYMENT_HEADING: Final = re.compile(
+    "pa[iy]|money|cash|fund|settle|remit|transfer|wire|sen[dt]|receiv|disburs|bill|invoic|charge"
+    "|salary|wage|credit|debit|account|wallet|bank|source|target|destination|tender|fiat|crypto"
+    "|asset|token|coin|unit|symbol|ticker|iso|fx|forex|exchange|cur|crcy"
+    "|^(in|as|to|from|code|rate)$"
+    "|zahl|geld|einheit|pag[ao]|montant|importe|плат|сумм|[付款钱額额払]|结算|单位"
+)
+_MONEY_HEADINGS: Final = (_CURRENCY_HEADING, _SUM_WORD, _PAYMENT_HEADING)
 _QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|^count$|tokens|hours|menge|数量|用量")
 _SCALE_HEADING: Final = re.compile("^units$|scale|denom|^(amount|金额)(in|type|units?|单位)$")
 _IN_WORDS_HEADING: Final = re.compile("words|text|大写")
@@ -67,6 +82,7 @@ class UnitCheck:
 
     Attributes:
         ignored: The columns that have no effect on any payment.
+        unrelated: The ignored columns that seem to name currencies, but not the amount's.
 
     Raises:
         SavedTextError: The amount's heading, in line `header_line`, names another unit.
@@ -79,7 +95,9 @@ class UnitCheck:
         self._own = [each for each in columns.others if self._is_own_unit(each, columns.others)]
         rest = [each for each in columns.others if each not in self._own]
         is_stated = self._heading_units == {self._symbol}
-        self._currencies = [] if is_stated else [*filter(self._holds_currencies, rest)]
+        currencies = [] if is_stated else [*filter(self._holds_currencies, rest)]
+        self.unrelated = [x for x in currencies if _is_paired(x, rest) or self._is_label(x)]
+        self._currencies = [each for each in currencies if each not in self.unrelated]
         self.ignored = [each for each in rest if each not in self._currencies]
 
     def check(self, row: int) -> None:
@@ -185,6 +203,19 @@ class UnitCheck:
             return True
         return 2 * sum(cells[each] for each in known) > sum(cells.values())
 
+    def _is_label(self, column: Column) -> bool:
+        """Whether a column's cells only happen to be currencies, like the teams PHP and CAD."""
+        if not column.word or self._mentioned_units(column.heading):
+            return False
+        if any(each.search(column.word) for each in (*_MONEY_HEADINGS, _SCALE_HEADING)):
+            return False
+        return not any(
+            self._symbol in cell.upper()
+            or self._symbol in self._mentioned_units(cell)
+            or SCALE.search(cell)
+            for cell in column.values
+        )
+
     def _mentioned_units(self, cell: str) -> frozenset[str]:
         """Returns the symbols that a cell stands for, also in a text such as `Chinese yuan`."""
         if units := self._payer.units_in(cell) or self._payer.units_in(cell.upper()):
@@ -201,6 +232,20 @@ def other_unit_error(unit: str, payer: Payer) -> InvalidArgument:
         f"The amount is in {quote(unit)}, but the paying account holds {payer.unit.symbol}.",
         advice="Use one file for each unit. Rename a column that is not the amount's unit.",
     )
+
+
+def _is_paired(currency: Column, others: Sequence[Column]) -> bool:
+    """Whether a heading such as `invoice ccy` belongs to a column such as `invoice total`."""
+    subject = _CURRENCY_WORD.sub("", currency.word)
+    if subject in {"", currency.word}:
+        return False
+    for column in others:
+        if subject in column.word and _SUM_WORD.search(column.word):
+            is_same_subject = not _SUM_WORD.sub("", column.word.replace(subject, "", 1))
+            numbers = [cell.removeprefix("-") for cell in _common_cells(column)]
+            if is_same_subject and numbers and all(map(NUMBER.fullmatch, numbers)):
+                return True
+    return False
 
 
 def _common_cells(column: Column) -> dict[str, int]:

@@ -11,6 +11,7 @@ import pytest
 from tests.apps.gateway import processes
 from tests.cli.commands import payout_edits
 from tests.cli.commands.command_line import run
+from tests.cli.commands.payout_files import CLEAN, HEADER, REFUSED, SAME_PAYOUT, TOTAL, with_columns
 from tests.earlier_clock import earlier_clock
 from tests.manual import section
 
@@ -20,10 +21,6 @@ from tallystick.resources import payments
 
 __all__ = ["run"]  # a fixture
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-
-CLEAN = "key,payee,amount\npay-1,shop,12.50\npay-2,shop,3\n"
-TOTAL = 15_500_000_000
-HEADER = "key,payee,amount\n"
 
 
 @pytest.fixture(scope="module")
@@ -73,56 +70,6 @@ def pay_by_sdk(key, amount):
         return client.payments.transfer("till", "shop", amount, idempotency_key=key).sequence
 
 
-def with_columns(headings, first, second=None):
-    cells = headings, first, second or first
-    return "".join(f"{line},{more}\n" for line, more in zip(CLEAN.split(), cells, strict=True))
-
-
-SAME_PAYOUT = [
-    "\ufeff" + CLEAN,
-    CLEAN.replace("\n", "\r\n"),
-    CLEAN.replace(",", "\t"),
-    CLEAN.replace(",", ";").replace(".", ","),
-    CLEAN.replace(",", " , "),
-    CLEAN.replace("12.50", "12.5").replace(",3", ",3.00"),
-    CLEAN.replace("12.50", "12.50 USD"),
-    CLEAN.replace("\n", ",,\n") + ",,,,\n\n",
-    CLEAN.replace("key,payee,amount", "Idempotency Key,Recipient,Amount (USD)"),
-    CLEAN.replace("amount", "Amount ($)"),
-    CLEAN.replace("amount", "Amount:"),
-    "key,payee,amount,date\npay-1,shop,12.5,2031-04-01\npay-2,shop,3,2031-04-01\n",
-    "sep=,\nPayout for April 2031,,\n\n" + CLEAN,
-    CLEAN + "Total,,15.50\n",
-    CLEAN + ",,15.5\n",
-    HEADER + "pay-2,shop,3\n" + HEADER + "pay-1,shop,12.50",
-    'amount,note,payee,key,currency\n3,"a, b",shop,pay-2,usd\n"12,50",,shop,"pay-1",USD\n',
-    ",key,payee,amount,from\n0,pay-1,shop,12.5,till\n1,pay-2,shop,3.0,till\n",
-    with_columns("tokens", "830000", "200000"),
-    "order,key,payee,amount\n#1042,pay-1,shop,12.5\n,pay-2,shop,3\n",
-    with_columns("hours", "8", '"12"'),
-    with_columns("PIN", "", "0420"),
-    with_columns("verification", "1987-12-01", "0420"),
-    with_columns("invoice", "0419", "0420"),
-    with_columns("Amount in,AmountType,金额(大写)", "USD,gross,叁元整"),
-    with_columns("PIN", "1234", "0420"),
-    with_columns("note", "x", '"50"'),
-    with_columns("note", '"Acme\nMain Street, Berlin, 10115"', '27" screen'),
-    with_columns("from,to", "2031-04-01,2031-04-30", "1 April,30 April"),
-    with_columns("recipient,amount in words", "Bob Smith,twelve dollars fifty cents", "Bob,ten"),
-    with_columns("unit", "GPU hours"),
-    with_columns("quantity,unit", "7,tokens", "8,GB"),
-    "key,payee,quantity,unit,amount\npay-1,shop,7,GPU,12.5\npay-2,shop,8,GB,3\n",
-    with_columns("unit", "$", "美元"),
-    with_columns("sourceCurrency,targetCurrency,amountCurrency", "USD,EUR,source"),
-    with_columns("Payout currency", "USD", "n/a"),
-    with_columns("Invoice currency,currency", "CNY,USD"),
-    with_columns("Invoice currency", "CNY").replace("amount", "amount (USD)"),
-    with_columns("Invoice currency", "CNY").replace("amount", "amount ($)"),
-    with_columns("Invoice currency", "CNY").replace(",CNY", " USD,CNY"),
-    with_columns("name,country,vendor,note", "Ron,KR,AMD,EUR", "bob,KR,AMD,was 3 EUR"),
-]
-
-
 def test_each_ordinary_form_is_the_same_payout(pay):
     for text in SAME_PAYOUT:
         rows = pay(text, "--dry-run", "--json").json["rows"]
@@ -134,103 +81,6 @@ def test_each_ordinary_form_is_the_same_payout(pay):
         assert statuses(pay(text, "--json")) == ["PAID_BEFORE"] * 2, text
     assert statuses(pay(CLEAN, "--json", encoding="utf-16")) == ["PAID_BEFORE"] * 2
     assert received() == TOTAL
-
-
-REFUSED = {
-    "pay-1,shop,100\npay-2,shop,200\n": "1000000000 minor units are 1.00 USD",
-    "payee,amount\nshop,1\n": "line 1: the header has no column key",
-    "id,payee,amount\n1,shop,1\n": "line 1: the header has no column key",
-    "key,payee,amount,amount (net)\nk,shop,2,1\n": "could be the amount",
-    "key,payee,amount_cents\nk,shop,1\n": "line 1: the heading 'amount_cents'",
-    "key,payee,amount (EUR)\nk,shop,1\n": "line 1: the heading 'amount (EUR)'",
-    "key,payee,Amount (€)\nk,shop,1\n": "line 1: the heading 'Amount (€)'",
-    "key,payee,£ amount\nk,shop,1\n": "line 1: the heading '£ amount'",
-    "key,payee,amount %\nk,shop,1\n": "line 1: the heading 'amount %'",
-    "key,payee,amount,Currency Code\nk,shop,1,EUR\n": "Line 2: The amount is in 'EUR'",
-    "key,payee,amount,note\nk,shop,1,500.00,\n": "Line 2: The amount could be '1' or '1,500.00'",
-    "key,payee,amount,note\nk,shop,12,50\n": "Line 2: The amount could be '12' or '12,50'",
-    "key,payee,amount,note\nk,shop,12,50 €\n": "Line 2: The amount could be '12' or '12,50 €'",
-    "key,payee,amount,note\nk,shop,1,500.00 usd\n": "Line 2: The amount could be '1' or",
-    "payee,amount,key,note\nshop,12,50,k,\n": "Line 2: The amount could be '12' or '12,50'",
-    "All amounts in EUR\n" + CLEAN: "line 1: the title may mean another unit",
-    "In thousands\n" + CLEAN: "line 1: the title may mean another unit",
-    "a-1,shop,1\n" + CLEAN: "line 1: a row is above the header",
-    HEADER: "no rows",
-    CLEAN + 'k,shop,"1\n': "line 4: invalid CSV",
-    CLEAN + 'k,shop,"1,500"\n': "Line 4: '1,500' is ambiguous",
-    "key;payee;amount\nk;shop;1.500\n": "Line 2: '1.500' is ambiguous",
-    "key;payee;amount\nk;shop;1.500\nl;shop;2,5\nm;shop;0.5\n": "Line 2: '1.500' is ambiguous",
-    CLEAN + "k,shop,1,50\n": "Line 4: It has more cells",
-    "key,payee,amount,,\nk,shop,1,50,\n": "Line 2: It has more cells",
-    CLEAN + "k,shop,1E-05\n": "Line 4: '1E-05' is in scientific notation",
-    CLEAN + "k,shop,-1\n": "Line 4: '-1' is negative, which is not allowed. Write a positive",
-    CLEAN + "k,shop,0.00\n": "Line 4: The amount is zero",
-    CLEAN + "k,shop,0.1234567891\n": "Line 4: '0.1234567891' has too many decimals",
-    CLEAN + "k,shop\n": "Line 4: It has no amount",
-    CLEAN + ",shop,1\n": "Line 4: It has no key",
-    CLEAN + "k,shpo,1\n": "Line 4: 'shpo' is not an account",
-    CLEAN + "k,till,1\n": "Line 4: 'till' is the paying account",
-    CLEAN + "pay-1,shop,12.50\n": "Line 4: Line 2 has the key 'pay-1' too",
-    CLEAN + "007,shop,1\n": "Line 4: The key '007' looks like a number with leading zeros",
-    CLEAN + "\ufeffk,shop,1\n": "has an invisible character",
-    CLEAN + "Total,,16\n": "Line 4: It has no payee, and 16.00 USD is not the total of 15.50",
-    "key,payee,amount,unit\nk,shop,1,EUR\n": "Line 2: The amount is in 'EUR'",
-    "key,payee,amount,payer\nk,shop,1,shop\n": "Line 2: Its payer is 'shop'",
-    CLEAN + "k,shop,90\n": "till has 100.00 USD available, but the unpaid rows need 105.50 USD",
-    with_columns("Payout currency", "CNY"): "Line 2: The column 'Payout currency' says 'CNY'",
-    with_columns("x", "USD", "kes"): "Line 3: The column 'x' says 'kes'",
-    with_columns("x", "n/a", "₺"): "Line 3: The column 'x' says '₺'",
-    with_columns("token", "WBTC"): "says 'WBTC'",
-    with_columns("Devise", "Chinese yuan"): "says 'Chinese yuan'",
-    with_columns("Devise", "Jamaican dollar"): "says 'Jamaican dollar'",
-    with_columns("x", "CAD").replace("amount", "amount ($)"): "says 'CAD'",
-    with_columns("x,currency", "CNY,USD", "CNY,"): "Line 3: The column 'x' says 'CNY'",
-    with_columns("targetCurrency,amountCurrency", "EUR,target"): "The amount is in 'EUR'",
-    with_columns("unit", "元"): "The amount is in '元'",
-    with_columns("unit", "tokens"): "The amount is in 'tokens'",
-    with_columns("unit", "thousand USD"): "The amount is in 'thousand USD'",
-    with_columns("unit,quantity", "cents,1"): "The amount is in 'cents'",
-    with_columns("from,to", "shop,2031-04-30"): "Its payer is 'shop'",
-    with_columns("amount_unit", "minor units"): "The amount is in 'minor units'",
-    with_columns("scale", "thousands"): "The amount is in 'thousands'",
-    with_columns("x,invoice,unit", "a,1042,tokens"): "The amount is in 'tokens'",
-    with_columns("unit,quantity", "credits,7"): "The amount is in 'credits'",
-    with_columns("unit,tokens", "XYZ,200000"): "The amount is in 'XYZ'",
-    "key,payee,amount,tokens\nk,shop,12,0375\n": "could be '12' or '12,0375'",
-    with_columns("paid in", "CNY", "same"): "Line 2: The column 'paid in' says 'CNY'",
-    with_columns("tokens", "200000", "500"): "Line 3: The amount could be '3' or '3,500'",
-    with_columns("from,to", "Carol Ltd,Bob Smith"): "'Carol Ltd' is not an account",
-    with_columns("from", "Carol Ltd"): "'Carol Ltd' is not an account",
-    with_columns("to", "carol.usd"): "could be the payee",
-    with_columns("invoice", "1042", "50"): "Line 3: The amount could be '3' or '3,50'",
-    with_columns("invoice", "1042", "500"): "Line 3: The amount could be '3' or '3,500'",
-    with_columns("invoice", "104", "50"): "could be '3' or '3,50'",
-    with_columns("hours", "8", "5"): "could be '3' or '3,5'",
-    with_columns("hours", "8", "1250"): "could be '3' or '3,1250'",
-    with_columns("tokens", "830000", "0375"): "could be '3' or '3,0375'",
-    with_columns("hours,note", "8,", "50,"): "could be '3' or '3,50'",
-    with_columns("PIN", "", "50"): "could be '3' or '3,50'",
-    with_columns("shipping", "", "0420"): "could be '3' or '3,0420'",
-    with_columns("cost code", "ABC", "0375"): "could be '3' or '3,0375'",
-    "key,payee,scale,amount\nk,shop,1 cent,1250\n": "The amount is in '1 cent'",
-    with_columns("Amount in", "USD cents"): "The amount is in 'USD cents'",
-    with_columns("Amount in", "pennies"): "The amount is in 'pennies'",
-    with_columns("Amount type", "in thousands"): "The amount is in 'in thousands'",
-    with_columns("Amount type", "kUSD"): "The amount is in 'kUSD'",
-    with_columns("AmountType", "kUSD"): "The amount is in 'kUSD'",
-    with_columns("金额单位", "分"): "The amount is in '分'",
-    with_columns("units", "kUSD"): "The amount is in 'kUSD'",
-    "key,payee,unit,amount,tokens\nk,shop,kUSD,1.5,9\n": "The amount is in 'kUSD'",
-    "key,payee,unit,amount,tokens\nk,shop,XYZ,1.5,9\n": "The amount is in 'XYZ'",
-    "key,payee,tokens,unit,amount\nk,shop,9,kusd,1\n": "The amount is in 'kusd'",
-    "key,payee,tokens,unit,amount\nk,shop,9,TEUR,1\n": "The amount is in 'TEUR'",
-    with_columns("note", '"a', 'b"'): "Quotation marks join lines 2 to 3",
-    with_columns('"note', 'a"', "b"): "line 1: a quotation mark",
-    "key,payee,amount,tokens\nk,shop,12,50\nl,shop,0,75\n": "Line 3: The amount could be '0' or",
-    CLEAN + "#pay-3,shop,1\n": "Line 4: '#pay-3' starts with a comment mark",
-    HEADER + "#INV-1,shop,1\n##INV-2,shop,1\n": "Line 3: '##INV-2' starts with a comment mark",
-    "n,key,payee,amount\na,k,shop,1\n// b,l,shop,1\n": "Line 3: '// b' starts with a comment mark",
-}
 
 
 def test_a_file_with_a_problem_pays_nothing(pay):
@@ -352,8 +202,8 @@ def test_ignored_columns_and_unknown_payees_are_listed(pay):
 def test_a_unit_that_only_the_ledger_knows_is_another_currency(pay, home):
     with Client.from_profile(home) as operator:
         operator.units.create("CRD", exponent=2, issuer=processes.whose(home, "shop"))
-    assert "The column 'x' says 'CRD'" in pay(with_columns("x", "CRD")).err
-    assert pay(with_columns("x", "ACME")).exit_code == 0
+    assert "The column 'paid in' says 'CRD'" in pay(with_columns("paid in", "CRD")).err
+    assert pay(with_columns("paid in", "ACME")).exit_code == 0
 
 
 def test_legacy_encodings_pay_and_hide_no_currency(pay):
@@ -363,10 +213,10 @@ def test_legacy_encodings_pay_and_hide_no_currency(pay):
         ("cp932", "東京", "円"),
         ("cp1250", "Łódź", "zł"),
     ):
-        ran = pay(with_columns("city,x", f"{name},{currency}"), encoding=encoding)
+        ran = pay(with_columns("city,paid in", f"{name},{currency}"), encoding=encoding)
         assert f"says '{currency}'" in ran.err
         assert pay(with_columns("city", name), encoding=encoding).exit_code == 0
-    assert "holds USD" in pay(with_columns("x", "元"), encoding="gbk").err  # also valid UTF-8
+    assert "holds USD" in pay(with_columns("paid in", "元"), encoding="gbk").err  # also valid UTF-8
     assert pay(CLEAN.replace(HEADER, "幂等键,收款人,金额\n"), encoding="gbk").exit_code == 0
     assert received() == TOTAL
 
@@ -377,6 +227,22 @@ def test_a_changed_mark_does_not_pay_again(pay):
         assert "only by a comment mark" in pay(f"{HEADER}{key},shop,12.50\n").err, key
     assert statuses(pay(CLEAN + "#INV-7,shop,12.50\n", "--json")) == ["PAID_BEFORE"] * 3
     assert received() == TOTAL + 12_500_000_000
+
+
+def test_a_key_like_a_paid_one_gets_a_notice_and_a_question(pay, monkeypatch):
+    assert pay(CLEAN).exit_code == 0
+    others = HEADER + "Pay-2,shop,4\nPAY-2,acme.usd,3\npay-3,shop,3\n"
+    assert pay(others, "--dry-run", "--json").json["notices"] == []
+    ran = pay(HEADER + "pay-2 paid,shop,3\n", "--json")
+    assert (ran.exit_code, statuses(ran)) == (0, ["PAID"])
+    assert "resembles 'pay-2'" in ran.json["notices"][0]
+
+    for stream in (sys.stdin, sys.stderr):
+        monkeypatch.setattr(type(stream), "isatty", lambda _: True)
+    monkeypatch.setattr("typer.confirm", decline := Mock(side_effect=KeyboardInterrupt))
+    assert "resembles 'pay-1'" in pay(HEADER + "Pay-1,shop,12.50\n").err
+    assert "1 row may have been paid already" in decline.call_args.args[0]
+    assert received() == TOTAL + 3 * 10**9
 
 
 def test_a_paid_amount_stays_paid_without_its_decimals(pay):
@@ -413,6 +279,7 @@ def test_rows_with_expired_keys_are_not_paid_again(run, tmp_path_factory, monkey
         assert (ran.exit_code, ran.err.count("no longer retains its key")) == (2, 2)
         assert "no longer retains" in pay(HEADER + "#pay-2,shop,3\n").err
         assert "no longer retains" in pay(HEADER + "INV-7,shop,1\n").err
+        assert "resembles 'pay-2'" in pay(HEADER + "Pay-2,shop,3\n", "--dry-run").err
         assert "the account's whole history" in pay(HEADER + "pay-2,shop,1\n").err
 
         monkeypatch.setattr(limits, "MAX_PAGE_RECORDS", 1)

@@ -1,0 +1,73 @@
+"""The decisions of the payout file's reader, without a ledger."""
+
+import pytest
+from tests.cli.commands.payout_files import REFUSED, SAME_PAYOUT, WITH_NOTICE
+
+from tallystick import InvalidArgument
+from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry
+from tallystick_cli.support.payout_cells import Payer
+from tallystick_cli.support.payout_file import read_payout
+from tallystick_cli.support.payout_keys import similar_keys
+from tallystick_cli.support.session import UnitFormat
+
+TILL, SHOP = b"t" * 16, b"s" * 16
+BY_THE_READER = [text for text, cause in REFUSED.items() if "USD available" not in cause]
+
+
+@pytest.fixture(scope="module")
+def read(tmp_path_factory):
+    path = tmp_path_factory.mktemp("payout") / "payout.csv"
+    book = AddressBook(
+        path.with_name("book.json"),
+        units={"USD": UnitEntry(b"u" * 16, 9)},
+        accounts={"till": AccountEntry(TILL, "USD"), "shop": AccountEntry(SHOP, "USD")},
+        principals={"alice": b"a" * 16, "bob": b"b" * 16},
+    )
+
+    def read_text(text):
+        path.write_text(text, "utf-8", newline="")
+        return read_payout(path, Payer(TILL, UnitFormat("USD", 9), book))
+
+    return read_text
+
+
+@pytest.mark.parametrize("text", SAME_PAYOUT)
+def test_an_ordinary_form_is_the_same_payout(read, text):
+    file = read(text)
+    assert file.problems == file.doubts == {}
+    rows = sorted((row.key, row.account, row.amount) for row in file.rows)
+    assert rows == [("pay-1", SHOP, 12_500_000_000), ("pay-2", SHOP, 3_000_000_000)]
+    assert any("are paid in USD" in each for each in file.notices) == (text in WITH_NOTICE)
+
+
+@pytest.mark.parametrize("text", BY_THE_READER)
+def test_a_problem_is_found_with_its_cause(read, text):
+    try:
+        file = read(text)
+        causes = [f"Line {line}: {each}" for line, each in (file.problems or file.doubts).items()]
+    except InvalidArgument as error:
+        causes = [error.details, error.advice]
+    assert REFUSED[text] in "\n".join(causes)
+
+
+@pytest.mark.parametrize(
+    ("paid", "edited"),
+    [
+        ("pay-1", "pay-1 paid"),
+        ("pay-1", "x pay-1"),
+        ("pay-1", "pay-1(done)"),
+        ("pay-1", "pay-1_paid"),
+        ("pay-1", "Pay-1"),
+        ("pay-1", "PAY-1 paid on 3 May"),
+        ("INV-7", "inv-7"),
+        ("1042", "1042 ok"),
+        ("April salary Ann", "April salary Ann (paid)"),
+    ],
+)
+def test_an_edited_key_resembles_the_paid_one(paid, edited):
+    assert paid in similar_keys(edited)
+
+
+@pytest.mark.parametrize("key", ["pay-1", "pay-2", "pay-11", "pay-1-2", "repay-1"])
+def test_the_next_key_of_a_series_resembles_no_earlier_one(key):
+    assert not {"pay-1", "1"} & set(similar_keys(key))
