@@ -15,6 +15,8 @@ from typing import Any, Final
 
 import tallystick
 from tallystick.async_client import AsyncClient
+from tallystick.base.async_core import AsyncCore
+from tallystick.profile_files import ProfileFiles
 from tallystick_cli.command_table import load, panels
 
 _DOCS: Final = Path(__file__).resolve().parent
@@ -72,7 +74,8 @@ def _relink(page: Path, pages: list[Path]) -> str:
 
 def _client() -> Iterator[str]:
     groups = vars(AsyncClient)["_groups"]
-    yield from _document("AsyncClient", f"filters: ['!^_', '!^({'|'.join(groups)})$']")
+    filters = f"filters: ['!^_', '!^({'|'.join(groups)})$']"
+    yield from _document("AsyncClient", f"{filters}, {_inherited_from(AsyncCore)}")
     yield from _document("Client", "members: false")
     for name, group in sorted(groups.items()):
         kind = vars(group)["_kind"]
@@ -85,7 +88,12 @@ def _exported(*, errors: bool) -> Iterator[str]:
     for name in sorted(set(tallystick.__all__) - {"__version__", *_CLIENTS}, key=str.lower):
         value = getattr(tallystick, name)
         if errors == (inspect.isclass(value) and issubclass(value, Exception)):
-            yield from _document(name, "show_bases: true" if errors else "")
+            inherited = _inherited_from(ProfileFiles) if name == "Profile" else ""
+            yield from _document(name, "show_bases: true" if errors else inherited)
+
+
+def _inherited_from(base: type) -> str:
+    return f"inherited_members: {[name for name in vars(base) if not name.startswith('_')]}"
 
 
 def _document(name: str, options: str) -> Iterator[str]:

@@ -4,9 +4,7 @@
 each command's name, module and help text.
 """
 
-import gc
 import inspect
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from copy import copy
@@ -19,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from tallystick_cli.support.collector import without_gc
+from tallystick_cli.support.collector import importing
 from tallystick_cli.support.command_registration import TITLES, Entry, Panels
 from tallystick_cli.support.help_types import use_plain_types
 
@@ -232,13 +230,9 @@ def _reporting_missing_extra(name: str) -> Iterator[None]:
 
 
 def _import_app(entry: Entry) -> typer.Typer:
-    """Imports a command, and spares the garbage collector the objects that this creates."""
     module, _, attribute = entry.place.partition(":")
-    is_new = module not in sys.modules
-    with without_gc():
+    with importing():
         app: typer.Typer = getattr(import_module(module), attribute)
-        if is_new:
-            gc.freeze()
     return app
 
 
@@ -289,6 +283,10 @@ class LazyGroup(TyperGroup):
                 self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)
         for name in _OLD_NAMES:
             self.commands[name] = TyperCommand(name, hidden=True)
+
+    def parse_args(self, ctx: "Context", args: list[str]) -> list[str]:
+        with importing():  # typer loads pydantic for the first option that it validates
+            return super().parse_args(ctx, args)
 
     def get_help(self, ctx: "Context") -> str:
         """Returns help that lists only the commands of the overview."""

@@ -12,6 +12,7 @@ keep startup fast. `make layouts` lists them in `__init__.pyi` for type checkers
 
 import os
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Final
 
 import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules
@@ -121,11 +122,13 @@ __all__ = ["__version__", *_HOMES]  # noqa: PLE0604 - they are strings
 
 
 def __getattr__(name: str) -> object:
-    """Imports a public name on first access (PEP 562)."""
+    """Imports a public name or a submodule on first access (PEP 562)."""
     if name == "__version__":
         value: object = import_module("importlib.metadata").version("tallystick")
     elif name in _HOMES:
         value = getattr(import_module(_HOMES[name]), name)
+    elif name.isidentifier() and name[0] != "_" and find_spec(f"{__name__}.{name}"):
+        return import_module(f"{__name__}.{name}")
     else:
         raise AttributeError(f"module 'tallystick' has no attribute {name!r}")
     globals()[name] = value

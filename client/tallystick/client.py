@@ -9,12 +9,14 @@ A `Client` is thread-safe, and envelopes from concurrent threads are batched. Ea
 matching `AsyncClient` method on a background event loop.
 """
 
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import cached_property, wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 from tallystick import limits
-from tallystick.async_client import AsyncClient
+from tallystick.base.async_core import AsyncCore
 from tallystick.base.blocking_calls import (
     Blocking,
     as_coroutine,
@@ -26,7 +28,6 @@ from tallystick.base.blocking_calls import (
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
 from tallystick.errors import ConnectionFailed
-from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.transport.bulk_submit_stream import MessageOutcome, SubmitStream
 from tallystick.transport.fork_safety import running_loop
 from tallystick_ledger.ids import UnitId
@@ -35,20 +36,38 @@ if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future
 
+    from tallystick.async_client import AsyncClient
+    from tallystick.holding.blocking_hold import BlockingHold  # noqa: TC004 - in _aliases.txt
+
 __all__ = ["BlockingHold", "BlockingStream", "Client"]
 
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
-class Client(BlockingOldNames, Blocking[AsyncClient]):
+
+def _waits_for_core(
+    method: Callable[Concatenate[AsyncCore, _P], Coroutine[Any, Any, _T]],
+) -> Callable[Concatenate["Client", _P], _T]:
+    """Like `waits`, but needs no `AsyncClient`, which would import all method groups."""
+
+    @wraps(method)
+    def waiting(self: "Client", /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        return run(method(self._core, *args, **kwargs))
+
+    return waiting
+
+
+class Client(BlockingOldNames, Blocking["AsyncClient"]):
     """A blocking client for a Tallystick ledger."""
 
-    close = waits(AsyncClient.close)
-    send = waits(AsyncClient.send)
-    submit = waits(AsyncClient.submit)
-    submit_many = waits(AsyncClient.submit_many)
-    resolve = waits(AsyncClient.resolve)
-    get_envelope = waits(AsyncClient.get_envelope)
-    status = waits(AsyncClient.status)
-    health = waits(AsyncClient.health)
+    close = _waits_for_core(AsyncCore.close)
+    send = _waits_for_core(AsyncCore.send)
+    submit = _waits_for_core(AsyncCore.submit)
+    submit_many = _waits_for_core(AsyncCore.submit_many)
+    resolve = _waits_for_core(AsyncCore.resolve)
+    get_envelope = _waits_for_core(AsyncCore.get_envelope)
+    status = _waits_for_core(AsyncCore.status)
+    health = _waits_for_core(AsyncCore.health)
 
     _has_units = False
 
@@ -82,7 +101,7 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
 
     def stream(self) -> "BlockingStream":
         """Returns a context manager for bulk submission. See `AsyncClient.stream`."""
-        return BlockingStream(run(_open_stream(self._twin)))
+        return BlockingStream(run(_open_stream(self._core)))
 
     def __enter__(self) -> Self:
         """Returns the client."""
@@ -98,9 +117,16 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
         self.close()
 
     def _bind_connection(self, connection: Connection) -> Self:
-        twin = AsyncClient.__new__(AsyncClient)
-        self._twin = twin._bind_connection(connection)  # noqa: SLF001 - a client, too
+        core = AsyncCore.__new__(AsyncCore)
+        self._core = core._bind_connection(connection)  # noqa: SLF001 - a client, too
         return super()._bind_connection(connection)
+
+    @cached_property
+    def _twin(self) -> "AsyncClient":  # type: ignore[override]  # created on first use
+        from tallystick.async_client import AsyncClient  # noqa: PLC0415 - imports all groups
+
+        twin = AsyncClient.__new__(AsyncClient)
+        return twin._bind_connection(self._connection)  # noqa: SLF001 - a client, too
 
 
 class BlockingStream(Blocking[SubmitStream]):
@@ -134,7 +160,7 @@ class BlockingStream(Blocking[SubmitStream]):
     drain = waits(SubmitStream.drain)
 
 
-async def _open_stream(client: AsyncClient) -> SubmitStream:
+async def _open_stream(client: AsyncCore) -> SubmitStream:
     return client.stream()  # created in the loop that will run it
 
 

@@ -15,6 +15,7 @@ def main() -> int:
         return ExitCode.USAGE
     restart_with_environment()
     gc.disable()  # Imports create no garbage, and collection would take a tenth of their time.
+    import tallystick_node.structlog_without_rich  # noqa: F401, PLC0415
     from tallystick_node.process import run_node  # noqa: PLC0415 - takes seconds, so last
 
     gc.freeze()

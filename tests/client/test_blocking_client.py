@@ -17,6 +17,7 @@ from tests.client.fake_node import FakeCluster
 from tallystick import AsyncClient, Client, errors
 from tallystick.base import blocking_calls
 from tallystick.base.blocking_calls import _iterate_blocking
+from tallystick.base.lazy_groups import lazy_groups_of
 from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
@@ -73,12 +74,13 @@ def test_every_public_method_has_a_blocking_equivalent() -> None:
     assert ours == {name for name in dir(Client) if not name.startswith("_")}
 
 
-GROUPS = [(group._kind, group._twin) for group in Client._groups.values()]
+LOADED = {name: group.load() for name, group in lazy_groups_of(Client).items()}
+GROUPS = [(group._kind, group._twin) for group in LOADED.values()]
 
 
 def test_sync_and_async_clients_have_the_same_method_groups() -> None:
     ours = {name: group._kind for name, group in AsyncClient._groups.items()}
-    assert ours == {name: group._twin for name, group in Client._groups.items()}
+    assert ours == {name: group._twin for name, group in LOADED.items()}
 
 
 @pytest.mark.parametrize(("blocking_type", "async_type"), GROUPS)

@@ -39,7 +39,7 @@ def test_sync_and_async_clients_keep_the_old_method_names() -> None:
 def test_each_old_name_maps_to_a_resource_method(kind: type[AsyncClient] | type[Client]) -> None:
     for name in NAMES:
         group, method = vars(getattr(kind, name))["of_group"]
-        assert hasattr(kind._groups[group]._kind, method), name
+        assert hasattr(getattr(kind, group), method), name
 
 
 def test_repository_does_not_use_old_method_names(repository_root: Path) -> None:

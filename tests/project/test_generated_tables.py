@@ -14,7 +14,11 @@ def generator(repository_root: Path) -> ModuleType:
 
 def test_the_derived_files_of_the_sdk_are_current(repository_root: Path) -> None:
     files = load(repository_root / "client/generate.py").files()
-    assert [path.name for path in files] == ["__init__.pyi", "blocking_groups.py"]
+    assert [path.name for path in files] == [
+        "__init__.pyi",
+        "blocking_groups.py",
+        "blocking_groups.pyi",
+    ]
     old = [path.name for path, text in files.items() if path.read_text("utf-8") != text]
     assert not old, "run `make layouts`"
 

@@ -106,7 +106,8 @@ FOLDER_LAYERS: Final = {
     "tallystick_cli": "support * commands",
     "tallystick.prices": "data * adapters",
     "tallystick": """
-        limits environment errors results texts prices keys profile building off_ledger transport
+        limits environment errors results texts prices keys profile_files profile profile_fast_path
+        building off_ledger transport
         reading base holding resources cross_ledger x402 old_names async_client blocking_groups
         client statements marketplace
     """,

@@ -13,6 +13,7 @@ from typing import Annotated
 
 import typer
 
+import tallystick_node.structlog_without_rich  # noqa: F401 - before any module that logs
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.commands.addresses import read_places, settings

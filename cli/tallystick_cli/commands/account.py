@@ -7,14 +7,12 @@ import typer
 
 from tallystick.building.draft import build
 from tallystick.errors import InvalidArgument
-from tallystick.profile import find_key
+from tallystick.profile_files import find_key
 from tallystick.texts.text_files import write_text
-from tallystick_cli.commands.introduce import introduction_report
 from tallystick_cli.support.address_book import AccountEntry, ReplaceOption, require_name
 from tallystick_cli.support.formatting import counted, join_names
 from tallystick_cli.support.options import Options, receipt_data, session
 from tallystick_cli.support.output import CommandFailed, Table, json_amounts, json_fields
-from tallystick_cli.support.proposals import propose
 from tallystick_cli.support.session import Session, read_accounts
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Suspend, SuspendOperation
@@ -139,6 +137,8 @@ def introduce(
 
     A relayer writes one for payers on its own ledger, using the key that signs its offers.
     """
+    from tallystick_cli.commands.introduce import introduction_report  # noqa: PLC0415 - rarely used
+
     with options.session(sends=True, owner=account) as opened:
         name, _, ledger_name = name.partition("@")
         made = opened.client.bridges.introduction(
@@ -247,6 +247,8 @@ _Reference = Annotated[str, typer.Option(help="Reference number of the court or 
 @app.command()
 def suspend(options: Options, account: _Account, reference: _Reference) -> None:
     """Suspend any account. Requires the operators' approval."""
+    from tallystick_cli.support.proposals import propose  # noqa: PLC0415 - rarely used
+
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
         signed = propose(opened, [build(Suspend, SuspendOperation.SUSPEND, found, reference)])
@@ -256,6 +258,8 @@ def suspend(options: Options, account: _Account, reference: _Reference) -> None:
 @app.command()
 def resume(options: Options, account: _Account, reference: _Reference) -> None:
     """Lift an account's suspension. Requires the operators' approval."""
+    from tallystick_cli.support.proposals import propose  # noqa: PLC0415 - rarely used
+
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
         signed = propose(opened, [build(Suspend, SuspendOperation.RESUME, found, reference)])

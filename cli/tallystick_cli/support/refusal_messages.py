@@ -7,7 +7,7 @@ rejection, the result code's default message is kept.
 from typing import Final
 
 from tallystick.errors import RecordRefused, ReferenceUsed, TallystickError
-from tallystick.profile import KEYS_DIRECTORY
+from tallystick.profile_files import KEYS_DIRECTORY
 from tallystick_cli.support import keyring
 from tallystick_cli.support.cited_records import cited_account
 from tallystick_cli.support.formatting import moment

@@ -23,7 +23,7 @@ from functools import cache, wraps
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, get_args
 
-from tallystick.base.method_groups import set_method_names
+from tallystick.base.method_groups import RemembersMethods, set_method_names
 from tallystick.reading.pagination import Paged
 from tallystick.transport import gevent_threads
 
@@ -109,7 +109,7 @@ def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
         raise
 
 
-class Blocking(Generic[_Twin_co]):
+class Blocking(RemembersMethods, Generic[_Twin_co]):
     """Base class for blocking wrappers around async objects."""
 
     def __init__(self, twin: _Twin_co) -> None:

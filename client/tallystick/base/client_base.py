@@ -12,6 +12,8 @@ from tallystick.environment import MACHINE, Environment
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
+from tallystick.profile_fast_path import load_settings
+from tallystick.profile_files import find_key, find_profile, members_path
 from tallystick.texts.id_resolution import NamedIds
 from tallystick.transport.node_pool import NodePool
 from tallystick_ledger.errors import LedgerError
@@ -136,14 +138,12 @@ class ClientCore:
         Raises:
             ConfigurationError: The profile or a file that it refers to is missing or invalid.
         """
-        from tallystick import profile as profiles  # noqa: PLC0415 - pydantic is slow
-
-        settings, file = profiles.load_profile(profile), profiles.find_profile(profile)
+        settings, file = load_settings(profile), find_profile(profile)
         ledger = settings.read_genesis() or settings.read_ledger_id()
         if isinstance(key, Signer):
             signer: Signer | None = key
         else:
-            signer = settings.read_signer(None if key is None else profiles.find_key(key, profile))
+            signer = settings.read_signer(None if key is None else find_key(key, profile))
         # The constructor of an existing subclass may not accept this argument.
         batching = {"batch_captures": True} if batch_captures else {}
         return cls(
@@ -156,7 +156,7 @@ class ClientCore:
             attempt_timeout_s=attempt_timeout_s or settings.attempt_timeout_s,
             read_deadline_s=read_deadline_s,
             address_book=Path() if file is None else file.parent,
-            members=profiles.members_path(file, ledger),
+            members=members_path(file, ledger),
             surroundings=surroundings,
             **batching,
         )

@@ -10,7 +10,8 @@ Some groups are also callable: `client.cards(owner=…)` lists rate cards.
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import wraps
-from typing import TYPE_CHECKING, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, ClassVar, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
 
 if TYPE_CHECKING:
     from tallystick.base.connection import Connection
@@ -22,6 +23,21 @@ _T = TypeVar("_T")
 
 class HasGroups(Protocol):
     _own: dict[str, object]
+
+
+class RemembersMethods:
+    """Keeps each subclass's attributes for `as_defined`."""
+
+    _as_defined: ClassVar[SimpleNamespace]
+
+    def __init_subclass__(cls, **more: object) -> None:
+        super().__init_subclass__(**more)
+        cls._as_defined = SimpleNamespace(**vars(cls))
+
+
+def as_defined(kind: _T) -> _T:
+    """Returns a class's original methods. A wrapper made on first use must not keep a mock."""
+    return cast("_T", vars(kind)["_as_defined"])
 
 
 class Group(Generic[_Kind]):
@@ -42,6 +58,10 @@ class Group(Generic[_Kind]):
             self._shown = grouped(vars(kind)["__call__"])
             methods = {name: each for name, each in vars(kind).items() if name[0] != "_"}
             vars(self._shown).update(methods)
+
+    @property
+    def kind(self) -> Callable[..., _Kind]:
+        return self._kind
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.name = name

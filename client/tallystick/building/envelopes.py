@@ -13,6 +13,7 @@ from tallystick import limits as sdk_limits
 from tallystick.errors import InvalidArgument
 from tallystick_ledger import limits, native
 from tallystick_ledger.encoding.envelope import HEADER, Wanted, seal_all, with_sealers
+from tallystick_ledger.encoding.validation import check_envelope
 from tallystick_ledger.errors import FieldError, RefusedError
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, PublicKey, TimestampNs
 
@@ -171,9 +172,6 @@ def is_broken(envelope: bytes) -> bool:
     """Whether the envelope is invalid, so that every node would reject it at any time and in any
     state.
     """
-    # Imported lazily: it loads every record kind, and is needed only after a rejection.
-    from tallystick_ledger.encoding.validation import check_envelope  # noqa: PLC0415
-
     if len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
         return True
     ledger_id = LedgerId(envelope[HEADER.slice_of("ledger_id")])

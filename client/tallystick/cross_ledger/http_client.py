@@ -6,6 +6,7 @@ Responses are limited in size and time. Redirects, cookies and compression are n
 import asyncio
 import os
 import ssl
+import urllib.request  # noqa: F401 - `http_settings` must not import it on the event loop
 from base64 import b64encode
 from http import HTTPStatus
 from typing import Final

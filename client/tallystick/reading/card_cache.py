@@ -5,14 +5,18 @@ at least one minute's notice. Rows are therefore refreshed after 30 seconds, whi
 cached.
 """
 
+from __future__ import annotations
+
 from collections import OrderedDict
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from tallystick import limits
-from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.ids import CardId, NameId, PrincipalId, UnitId
-from tallystick_ledger.state_rows import CardRow
+
+if TYPE_CHECKING:  # every client has this cache, but few need to load the price catalogs
+    from tallystick.reading.price_comparison import ListedCard
+    from tallystick_ledger.state_rows import CardRow
 
 _Key = tuple[CardId, NameId | None]
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from tallystick.base.blocking_calls import Blocking, as_coroutine, call_in_thread, run, waits
+from tallystick.base.method_groups import as_defined
 from tallystick.holding.blocking_hold import BlockingHold, opens
 from tallystick.holding.sizing import Sizing
 from tallystick.keys.keyfile import Signer
@@ -16,7 +17,7 @@ from tallystick_ledger.ids import (
 class BlockingHolds(Blocking[Holds]):
     """The blocking version of `client.holds`."""
 
-    reserve = opens(Holds.reserve)
+    reserve = opens(as_defined(Holds).reserve)
 
     def serve(
         self,
@@ -41,11 +42,11 @@ class BlockingHolds(Blocking[Holds]):
         )
         return BlockingHold(run(as_coroutine(taken_up)))
 
-    check_capacity = waits(Holds.check_capacity)
-    extend = waits(Holds.extend)
-    capture = waits(Holds.capture)
-    capture_usage = waits(Holds.capture_usage)
-    release = waits(Holds.release)
-    get = waits(Holds.get)
-    list_open = waits(Holds.list_open)
-    get_terms = waits(Holds.get_terms)
+    check_capacity = waits(as_defined(Holds).check_capacity)
+    extend = waits(as_defined(Holds).extend)
+    capture = waits(as_defined(Holds).capture)
+    capture_usage = waits(as_defined(Holds).capture_usage)
+    release = waits(as_defined(Holds).release)
+    get = waits(as_defined(Holds).get)
+    list_open = waits(as_defined(Holds).list_open)
+    get_terms = waits(as_defined(Holds).get_terms)

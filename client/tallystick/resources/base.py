@@ -1,6 +1,7 @@
 """The base class of the client's method groups."""
 
 from tallystick.base.connection import Connection
+from tallystick.base.method_groups import RemembersMethods
 from tallystick.base.repeated_requests import check_replay, first_result
 from tallystick.building.draft import Encodable
 from tallystick.building.references import Reference
@@ -9,7 +10,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.results import Receipt
 
 
-class Resource:
+class Resource(RemembersMethods):
     """A group of client methods that share the client's connection.
 
     Amounts are ints in minor units. `signer` defaults to the client's signer, or for reads to its

@@ -45,6 +45,7 @@ class Listing(Resource, Generic[_Item]):
         call.__doc__ = (base.__doc__ or "").replace("the objects of a principal", lists, 1)
         call.__annotations__ = base.__annotations__ | {"return": GenericAlias(list, read[0])}
         setattr(cls, "__call__", call)  # noqa: B010 - type checkers know the inherited one
+        super().__init_subclass__()
 
     async def __call__(
         self,

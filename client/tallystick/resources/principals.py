@@ -12,6 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import tomlkit  # noqa: F401 - `onboard` writes key files, and must not import on the event loop
+
 from tallystick import limits
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.errors import AccessDenied, ConfigurationError, RecordRefused, TooLate, UnknownKey

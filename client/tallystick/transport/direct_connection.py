@@ -12,6 +12,8 @@ call.
 """
 
 import asyncio
+import concurrent.futures.thread  # noqa: F401 - asyncio would import these two on the event loop
+import encodings.idna  # noqa: F401
 import math
 import ssl
 from collections import deque
