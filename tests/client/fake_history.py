@@ -1,19 +1,22 @@
 """Account histories for fake nodes, built from the log of the specification's ledger.
 
-A record is in an account's history if the record or one of its effects names the account. A real
-node's index also finds accounts through their holds, but the tests do not depend on that.
+A record is in an account's history if the record, its hold or one of its effects names the account.
+A rejected record is only in its signer's history. Unlike a real node, the fake does not follow
+channels, claims or disputes to their accounts, and lists an expiry with the whole next record.
 """
 
 import struct
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
+from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import PrincipalId, object_id
 from tallystick_ledger.limits import EFFECT_BYTES, ID_BYTES, RECORD_BYTES
-from tallystick_ledger.records import Kind
+from tallystick_ledger.records import Kind, Release, decode
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Authenticator, Caller
+from tallystick_node.limits import DEFAULT_PAGE_RECORDS
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -23,12 +26,31 @@ if TYPE_CHECKING:
 
 # As in ListRecordsResponse.records. The result and the record's head follow the signer.
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
+# The position is where a node has it, because the SDK reads and builds tokens.
+_TOKEN: Final = struct.Struct("<xQ16x")
+_HOLD: Final = Release.LAYOUT.slice_of("hold")
+_CODE: Final = slice(80, 82)
 _KIND: Final = slice(96, 98)
 _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
 
 
+def _sequence(row: bytes) -> int:
+    return _ROW.unpack(row)[0]
+
+
+def _matches(row: bytes, wanted: pb.HistoryFilter) -> bool:
+    code, timestamp_ns = int.from_bytes(row[_CODE], "little"), _ROW.unpack(row)[1]
+    return (
+        (not wanted.kinds or int.from_bytes(row[_KIND], "little") in wanted.kinds)
+        and wanted.outcome != (wanted.EXECUTED if code else wanted.REFUSED)
+        and wanted.code in {0, code}
+        and wanted.since_ns <= timestamp_ns
+        and (not wanted.until_ns or timestamp_ns < wanted.until_ns)
+    )
+
+
 class FakeHistory:
-    """ListRecords for one ledger. All matching records are returned in one page."""
+    """ListRecords for one ledger."""
 
     def __init__(self, ledger: "FakeLedger") -> None:
         self._ledger = ledger
@@ -56,18 +78,22 @@ class FakeHistory:
         del context
         if not self._may_read(caller, request.account):
             return pb.ListRecordsResponse()
-        found = [
-            (row, effects, conts)
-            for row, effects, conts in self._history(request.account)
-            if not request.filter.kinds
-            or int.from_bytes(row[_KIND], "little") in request.filter.kinds
-        ]
+        found = [x for x in self._history(request.account) if _matches(x[0], request.filter)]
+        if request.filter.counterparty:
+            shared = {_sequence(row) for row, _, _ in self._history(request.filter.counterparty)}
+            found = [each for each in found if _sequence(each[0]) in shared]
         if not request.oldest_first:
             found.reverse()
+        if request.page_token:
+            (position,) = _TOKEN.unpack(request.page_token)
+            found = [x for x in found if (_sequence(x[0]) >= position) == request.oldest_first]
+        size = request.page_size or DEFAULT_PAGE_RECORDS
+        found, rest = found[:size], found[size:]
         return pb.ListRecordsResponse(
             records=b"".join(row for row, _, _ in found),
             effects=b"".join(effects for _, effects, _ in found),
             conts=b"".join(conts for _, _, conts in found if request.with_conts),
+            page_token=_TOKEN.pack(_sequence(found[-1][0]) + request.oldest_first) if rest else b"",
             next_sequence=self._ledger.state.next_sequence_number,
         )
 
@@ -80,8 +106,10 @@ class FakeHistory:
 
     def _history(self, account: bytes) -> Iterator[tuple[bytes, bytes, bytes]]:
         """Returns each record with its CONTs and its effects on the account, oldest first."""
+        owner = getattr(self._ledger.state.accounts.get(account), "owner", None)
+        holds = set()
         for entry in self._ledger.log:
-            if not entry.outcome.results:
+            if not entry.outcome.results or entry.outcome.code is Code.DUPLICATE:
                 continue
             envelope = Envelope.parse(entry.envelope)
             for head in envelope.heads():
@@ -93,7 +121,13 @@ class FakeHistory:
                 )
                 data = bytes(head.data[:RECORD_BYTES])
                 made = self._made(entry, envelope, head.index)
-                if own or account in data or account == made:
+                is_ok = entry.outcome.results[head.index].code is Code.OK
+                is_named = account in data or account == made or data[_HOLD] in holds
+                if is_ok and head.kind == Kind.JOIN:  # it only names the settlement account
+                    is_named = decode(head.data).account == account
+                if is_named and is_ok and head.kind == Kind.RESERVE:
+                    holds.add(made)
+                if own or (is_named and (is_ok or entry.outcome.principal == owner)):
                     row = _ROW.pack(
                         entry.first_sequence + head.index,
                         entry.timestamp_ns + head.index,
@@ -105,7 +139,7 @@ class FakeHistory:
                         envelope.header.signer,
                         entry.outcome.results[head.index].encode(),
                         data,
-                        made if head.kind in _MAKING else bytes(ID_BYTES),
+                        made if is_ok and head.kind in _MAKING else bytes(ID_BYTES),
                     )
                     yield row, own, bytes(head.data[RECORD_BYTES:])
 

@@ -38,13 +38,16 @@ from tallystick_ledger.ids import (
     TimestampNs,
     id_time_ns,
 )
+from tallystick_ledger.results import Result
 from tallystick_ledger.rules import DEFAULT, NEWEST
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.digest import rows as all_rows
 from tallystick_ledger.spec.envelopes import Outcome
+from tallystick_ledger.spec.key_chains import is_in_time
 from tallystick_ledger.spec.state import State
+from tallystick_ledger.state_rows import KeyRow, KeyStatus
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Authenticator, Caller
 from tallystick_node.clients.rows_service import RowService
@@ -185,14 +188,19 @@ class FakeLedger:
         if key is None:
             return Code.UNKNOWN_SIGNER
         earlier = self.by_id.get((key.principal, header.envelope_id))
-        if earlier is not None and earlier.envelope[:192] == envelope[:192]:
-            return earlier
+        if earlier is not None:
+            return earlier if earlier.envelope[:192] == envelope[:192] else Code.ID_CONFLICT
         now_ns = max(self.clock(), self.state.min_timestamp_ns)
         if header.valid_until_ns < now_ns:
             return Code.TOO_LATE
         if id_time_ns(header.envelope_id) > now_ns + 5_000_000_000:
             return Code.ID_IN_FUTURE
-        return Code.OK
+        return self._check_key(key)
+
+    def _check_key(self, key: KeyRow) -> Code:
+        if key.status is not KeyStatus.ACTIVE:
+            return Code.KEY_REVOKED
+        return Code.OK if is_in_time(key, self.state.min_timestamp_ns) else Code.KEY_EXPIRED
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
         """Commits the admissible envelopes as one block, and returns an outcome for each."""
@@ -204,12 +212,19 @@ class FakeLedger:
         fresh = [each for each, verdict in pairs if verdict is Code.OK]
         new = iter(self.commit(fresh) if fresh else [])
         outcomes, results = [], []
-        for verdict in verdicts:
+        for envelope, verdict in zip(envelopes, verdicts, strict=True):
+            if verdict is Code.KEY_REVOKED or verdict is Code.KEY_EXPIRED:
+                rejected = _rejected_records(envelope, verdict)  # which never reach the log
+                outcomes.append(OUTCOME.pack(Code.OK, 0, len(rejected), 0, 0))
+                results += rejected
+                continue
             if isinstance(verdict, Code) and verdict is not Code.OK:
                 outcomes.append(OUTCOME.pack(verdict, 0, 0, 0, 0))
                 continue
             entry = verdict if isinstance(verdict, Committed) else next(new)
             code = Code.DUPLICATE if isinstance(verdict, Committed) else entry.outcome.code
+            if original := entry.outcome.original_first_sequence:
+                entry = self.find_record(original) if code is Code.DUPLICATE else entry
             count = len(entry.outcome.results)
             outcomes.append(OUTCOME.pack(code, 0, count, entry.first_sequence, entry.timestamp_ns))
             results.append(entry.results)
@@ -244,6 +259,13 @@ class FakeLedger:
     def tick(self) -> None:
         """Advances log time to the clock, as a leader's TICK does."""
         self.state.min_timestamp_ns = TimestampNs(max(self.clock(), self.state.min_timestamp_ns))
+
+
+def _rejected_records(envelope: bytes, code: Code) -> list[bytes]:
+    parsed = Envelope.parse(envelope)
+    heads = {head.index for head in parsed.heads()}
+    indexes = range(parsed.header.record_count)
+    return [Result(code if index in heads else Code.OK).encode() for index in indexes]
 
 
 def _split(message: bytes) -> tuple[list[bytes], bool]:
@@ -457,7 +479,7 @@ class FakeNode:
         self, request: pb.GetNettingRequest, caller: Caller
     ) -> pb.GetNettingResponse:
         access.require_account_reader(caller.reader())
-        return netting_of(self.cluster.ledger.state, request.unit, request.account)
+        return netting_of(self.cluster.ledger.state, request.unit, request.account, caller.reader())
 
     async def _get_envelope(
         self, request: pb.GetEnvelopeRequest, caller: Caller
