@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +42,7 @@ from tallystick_cli.support.session import Session
 from tallystick_ledger.records import Transfer
 
 _FIRST_CALL_ROWS: Final = 1_000
+_PARALLEL_LOOKUPS: Final = 6
 _SHOWN_PROBLEMS: Final = 20
 _MAX_ALIGNED_ROWS: Final = 200  # a longer table is printed line by line, which is much faster
 _EXIT_NOT_PAID: Final = 3
@@ -221,11 +223,15 @@ def _find_look_alikes(
     opened: Session, payer: Payer, file: PayoutFile, due: Sequence[PayoutRow]
 ) -> None:
     similar = similar_keys_of(due)
-    found = _find_spellings(opened, [key for _, key in similar], ["{}"])
-    for (row, key), uses in zip(similar, found, strict=True):
-        for use in uses:
-            if has_paid(use.record, payer, row):
-                file.add_look_alike(row, key, use.sequence)
+    numbers, size = [*{reference_number(key) for _, key in similar}], limits.MAX_KEYS_PER_LOOKUP
+    pages = (numbers[start : start + size] for start in range(0, len(numbers), size))
+    with ThreadPoolExecutor(_PARALLEL_LOOKUPS) as threads:
+        found = chain.from_iterable(threads.map(opened.client.payments.find_many, pages))
+        uses = dict(zip(numbers, found, strict=True))
+    for row, key in similar:
+        use = uses[reference_number(key)]
+        if has_paid(use.record, payer, row):
+            file.add_look_alike(row, key, use.sequence)
 
 
 def _uses_with_other_marks(

@@ -168,8 +168,8 @@ class _RowReader:
         if names:
             self._file.notices.append(f"Ignored columns: {', '.join(names)}.")
         self._file.notices += (
-            f"The column {quote(column.heading)} seems to name currencies, but not that of the "
-            f"amounts. All amounts are paid in {self._payer.unit.symbol}."
+            f"The column {quote(column.heading)} seems to name currencies, and is ignored. "
+            f"All amounts are paid in {self._payer.unit.symbol}."
             for column in self._units.unrelated
         )
 

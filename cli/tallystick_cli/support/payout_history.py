@@ -1,7 +1,8 @@
 """Searches the payer's history for rows that were paid before the ledger forgot their keys."""
 
+import re
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -41,8 +42,13 @@ def has_paid(record: object, payer: Payer, row: PayoutRow) -> bool:
 
 
 def similar_keys_of(due: Sequence[PayoutRow]) -> list[tuple[PayoutRow, str]]:
-    """Pairs the first rows with the keys that resemble theirs. Each pair costs a lookup."""
-    first = due[: limits.MAX_KEYS_PER_LOOKUP]
+    """Pairs a bounded number of rows with the keys that resemble theirs.
+
+    Each pair costs a lookup. Keys of a rare shape come first, because an edit changes the shape.
+    """
+    shapes = {row.line: re.sub("[A-Z]+", "A", re.sub("[a-z0-9]+", "a", row.key)) for row in due}
+    counts = Counter(shapes.values())
+    first = sorted(due, key=lambda row: counts[shapes[row.line]])[: limits.MAX_KEYS_PER_LOOKUP]
     return [(row, key) for row in first for key in similar_keys(row.key)]
 
 

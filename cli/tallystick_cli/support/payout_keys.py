@@ -33,8 +33,8 @@ _LEADING_PUNCTUATION: Final = re.compile(r"[\W_]*")
 _STRAY_CHARACTERS: Final = "\"'`*~ "
 _WORD: Final = re.compile(r"[^\s()\[\]:,;]+")
 _FIRST_WORD: Final = re.compile(r"^[\W_]*[A-Za-z]+[\W_]+")
-_LAST_WORD: Final = re.compile(r"[\W_]+[A-Za-z]+[\W_]*$")
-# Each word of a key takes up to four lookups.
+_LATER_WORD: Final = re.compile(r"[\W_]+[A-Za-z]+(?![A-Za-z0-9])")
+# Each word of a key takes several lookups.
 _MAX_WORDS: Final = 6
 
 
@@ -60,9 +60,12 @@ def unmarked_forms(key: str) -> list[str]:
 
 def similar_keys(key: str) -> list[str]:
     """Returns what a key may have been before somebody added words or changed its case."""
-    shorter = _FIRST_WORD.sub("", key), _LAST_WORD.sub("", key)
-    forms = {key, *_WORD.findall(key)[:_MAX_WORDS], *(x for x in shorter if not x.isdecimal())}
-    forms |= {case(each) for each in forms for case in (str.lower, str.upper, str.capitalize)}
+    words = _WORD.findall(key)
+    inner = *words[:_MAX_WORDS], _FIRST_WORD.sub("", key)
+    forms = {key, *words[:1], *words[-1:], *(each for each in inner if not each.isdecimal())}
+    forms.update([key[: word.start()] for word in _LATER_WORD.finditer(key)][-_MAX_WORDS:])
+    for form in [*forms]:
+        forms |= {form.lower(), form.upper(), form.title(), form[:1].swapcase() + form[1:]}
     return sorted(each for each in forms - {key} if each.strip("0-") and not key_problem(each))
 
 

@@ -32,18 +32,25 @@ _CURRENCY_HEADING: Final = re.compile(
     "|w(ä|ae?)hrung|валюта|[币幣]|通貨|통화"
 )
 _CURRENCY_WORD: Final = re.compile("currency(code)?|ccy|curr?$|w(ä|ae?)hrung|币种|货币")
-# A currency belongs to a column of sums, and not to one such as `invoice number`.
-_SUM_WORD: Final = re.compile(
-    "total|amount|amt|sum(me)?|value|price|cost|fee|tax|net|gross|balance|betrag|金额|总额"
+# `invoice ccy` belongs to `invoice total`, but not to `invoice number` or `invoice fee`.
+_TOTAL_WORD: Final = re.compile("(sub|grand)?total(amount)?|amount|amt|sum|value|betrag|金额|总额")
+_KIND_OF_SUM: Final = re.compile("fees?|tax|price|cost")
+# These subjects mean the payment itself.
+_OWN_SUBJECT: Final = re.compile("amount|pa[iy]|source|transfer|settle|remit|sen[dt]|debit|account")
+_SUM: Final = re.compile(r"\D{0,5}[0-9][0-9.,'\s]*\D{0,5}")
+_HEADING_WORD: Final = re.compile(r"[A-Z]+(?![^\W\d_A-Z])|[^\W\d_][^\W\d_A-Z]*")
+# Matched against each word of a heading.
+_MONEY_STEM: Final = re.compile(
+    "(re|pre|un|sub)?(pay|paid|paie|fund|total|amount|charge)|money|cash|settle|remit|transfer"
+    "|send|receiv|disburs|reimburs|bill|invoic|salar|wage|credit|debit|account|wallet|bank|source"
+    "|target|destination|tender|fiat|crypto|asset|token|coin|unit|unidad|symbol|ticker|forex"
+    "|exchange|value|pric|cost|balance|bonus|reward|commission|compensat|earn|expens|deposit"
+    "|withdraw|quot|income|revenue|royalt|monnaie|valuut|m[eě]na$|pag[ao]|montant|importe"
+    "|(amt|sum|summe|fee|tax|net|gross|sent|wire|iso|fx|curr?|crcy|owed|due|in|as)s?$"
+    "|(para|uang|waers|whg)$|.*(zahl|geld|einheit|betrag|плат|сумм|[付款钱額额払]|结算|[单単單]位)"
 )
-_PAYMENT_HEADING: Final = re.compile(
-    "pa[iy]|money|cash|fund|settle|remit|transfer|wire|sen[dt]|receiv|disburs|bill|invoic|charge"
-    "|salary|wage|credit|debit|account|wallet|bank|source|target|destination|tender|fiat|crypto"
-    "|asset|token|coin|unit|symbol|ticker|iso|fx|forex|exchange|cur|crcy"
-    "|^(in|as|to|from|code|rate)$"
-    "|zahl|geld|einheit|pag[ao]|montant|importe|плат|сумм|[付款钱額额払]|结算|单位"
-)
-_MONEY_HEADINGS: Final = (_CURRENCY_HEADING, _SUM_WORD, _PAYMENT_HEADING)
+# These headings say nothing about their column.
+_VAGUE_HEADING: Final = re.compile("(unnamed|column|col|field|spalte|列|to|from|code|rate)?[0-9]*")
 _QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|^count$|tokens|hours|menge|数量|用量")
 _SCALE_HEADING: Final = re.compile("^units$|scale|denom|^(amount|金额)(in|type|units?|单位)$")
 _IN_WORDS_HEADING: Final = re.compile("words|text|大写")
@@ -82,7 +89,7 @@ class UnitCheck:
 
     Attributes:
         ignored: The columns that have no effect on any payment.
-        unrelated: The ignored columns that seem to name currencies, but not the amount's.
+        unrelated: The ignored columns that seem to name currencies.
 
     Raises:
         SavedTextError: The amount's heading, in line `header_line`, names another unit.
@@ -205,9 +212,12 @@ class UnitCheck:
 
     def _is_label(self, column: Column) -> bool:
         """Whether a column's cells only happen to be currencies, like the teams PHP and CAD."""
-        if not column.word or self._mentioned_units(column.heading):
+        if _VAGUE_HEADING.fullmatch(column.word) or self._mentioned_units(column.heading):
             return False
-        if any(each.search(column.word) for each in (*_MONEY_HEADINGS, _SCALE_HEADING)):
+        if _CURRENCY_HEADING.search(column.word) or _SCALE_HEADING.search(column.word):
+            return False
+        words = _HEADING_WORD.findall(unicodedata.normalize("NFKC", column.heading))
+        if any(_MONEY_STEM.match(word.lower()) for word in (*words, column.word)):
             return False
         return not any(
             self._symbol in cell.upper()
@@ -237,14 +247,13 @@ def other_unit_error(unit: str, payer: Payer) -> InvalidArgument:
 def _is_paired(currency: Column, others: Sequence[Column]) -> bool:
     """Whether a heading such as `invoice ccy` belongs to a column such as `invoice total`."""
     subject = _CURRENCY_WORD.sub("", currency.word)
-    if subject in {"", currency.word}:
+    if subject in {"", currency.word} or _OWN_SUBJECT.search(subject):
         return False
-    for column in others:
-        if subject in column.word and _SUM_WORD.search(column.word):
-            is_same_subject = not _SUM_WORD.sub("", column.word.replace(subject, "", 1))
-            numbers = [cell.removeprefix("-") for cell in _common_cells(column)]
-            if is_same_subject and numbers and all(map(NUMBER.fullmatch, numbers)):
-                return True
+    for column in (each for each in others if subject in each.word):
+        rest, cells = column.word.replace(subject, "", 1), _common_cells(column)
+        is_its_sum = _TOTAL_WORD.fullmatch(rest) if rest else _KIND_OF_SUM.fullmatch(subject)
+        if is_its_sum and cells and all(map(_SUM.fullmatch, cells)):
+            return True
     return False
 
 

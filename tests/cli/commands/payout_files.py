@@ -10,12 +10,28 @@ def with_columns(headings, first, second=None):
     return "".join(f"{line},{more}\n" for line, more in zip(CLEAN.split(), cells, strict=True))
 
 
+UNRELATED_HEADINGS = "team,campaign,team type,security team,resource,community,supervisor,consumer"
+MONEY_HEADINGS = (
+    "reimbursed in,owed in,dueIn,QUOTED_IN,bonus,reward,commission,compensation,earnings,expense,"
+    "deposit,withdrawal,refund,prepaid,monnaie,valuutta,Měna,para birimi,mata uang,WAERS,Whg,"
+    "unidad,単位,單位,Auszahlung,Unnamed: 3,Column4"
+)
+FALSE_PAIRS = (
+    "Payout currency,Payout fee",
+    "payment ccy,payment total",
+    "invoice ccy,invoice fee",
+    "account currency,account balance",
+    "sourceCurrency,sourceAmount",
+    "AmountCcy,TaxAmount",
+)
 # The last column of each has other currencies, which are not those of the amounts.
 WITH_NOTICE = [
     with_columns("invoice total,invoice ccy", "11.00,EUR", "3.00,USD"),
     with_columns("OriginalAmount,OriginalCurrency", "90.50,CNY"),
     with_columns("fee,Currency (fee)", "0.10,EUR", "n/a,"),
-    with_columns("team", "PHP", "CAD"),
+    with_columns("invoice subtotal,invoice ccy", "€1.00,EUR", '"1,00 €",EUR'),
+    with_columns("invoice grand total,invoice ccy", "(1.00),EUR"),
+    *(with_columns(heading, "PHP", "CAD") for heading in UNRELATED_HEADINGS.split(",")),
     with_columns("x", "n/a", "₺"),
 ]
 SAME_PAYOUT = [
@@ -108,6 +124,8 @@ REFUSED = {
     with_columns("Payout currency", "CNY"): "Line 2: The column 'Payout currency' says 'CNY'",
     with_columns("x", "USD", "kes"): "Line 3: The column 'x' says 'kes'",
     with_columns("fx", "n/a", "₺"): "Line 3: The column 'fx' says '₺'",
+    **{with_columns(heading, "EUR"): "'EUR'" for heading in MONEY_HEADINGS.split(",")},
+    **{with_columns(headings, "EUR,0.30"): "'EUR'" for headings in FALSE_PAIRS},
     with_columns("invoice ccy", "EUR"): "says 'EUR'",
     with_columns("invoice ccy,invoice no", "EUR,1042"): "says 'EUR'",
     with_columns("invoice ccy,invoice", "EUR,1042"): "says 'EUR'",

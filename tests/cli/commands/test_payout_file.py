@@ -6,7 +6,8 @@ from tests.cli.commands.payout_files import REFUSED, SAME_PAYOUT, WITH_NOTICE
 from tallystick import InvalidArgument
 from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick_cli.support.payout_cells import Payer
-from tallystick_cli.support.payout_file import read_payout
+from tallystick_cli.support.payout_file import PayoutRow, read_payout
+from tallystick_cli.support.payout_history import similar_keys_of
 from tallystick_cli.support.payout_keys import similar_keys
 from tallystick_cli.support.session import UnitFormat
 
@@ -59,6 +60,11 @@ def test_a_problem_is_found_with_its_cause(read, text):
         ("pay-1", "pay-1_paid"),
         ("pay-1", "Pay-1"),
         ("pay-1", "PAY-1 paid on 3 May"),
+        ("1042", "1042-paid"),
+        ("pay-1", "pay-1-paid-ok"),
+        ("April salary Ann", "April salary Ann paid 3 May"),
+        ("salary-Ann", "Salary-Ann"),
+        ("Salary-Ann", "salary-ann"),
         ("INV-7", "inv-7"),
         ("1042", "1042 ok"),
         ("April salary Ann", "April salary Ann (paid)"),
@@ -68,6 +74,14 @@ def test_an_edited_key_resembles_the_paid_one(paid, edited):
     assert paid in similar_keys(edited)
 
 
-@pytest.mark.parametrize("key", ["pay-1", "pay-2", "pay-11", "pay-1-2", "repay-1"])
+@pytest.mark.parametrize("key", ["pay-1", "pay-2", "pay-11", "pay-1-2", "repay-1", "week 1 ann"])
 def test_the_next_key_of_a_series_resembles_no_earlier_one(key):
     assert not {"pay-1", "1"} & set(similar_keys(key))
+
+
+@pytest.mark.parametrize("edited", ["pay-1 paid", "Pay-1"])
+def test_an_edited_key_is_checked_behind_many_new_rows(monkeypatch, edited):
+    monkeypatch.setattr("tallystick.limits.MAX_KEYS_PER_LOOKUP", 2)
+    keys = "pay-2", "pay-3", "pay-4", edited
+    rows = [PayoutRow(line, key, "shop", SHOP, 1) for line, key in enumerate(keys)]
+    assert (rows[-1], "pay-1") in similar_keys_of(rows)
