@@ -4,6 +4,7 @@ Any other profile, and every invalid one, goes through `profile.load_profile`.
 """
 
 import os
+import sys
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,7 +35,8 @@ class OrdinaryProfile(ProfileFiles):
 
 def load_settings(path: Path | str | None) -> "OrdinaryProfile | Profile":
     """Returns the same settings as `load_profile`, and raises the same errors."""
-    if ordinary := _load_fast_path(path):
+    # Once that module is imported, there is nothing to gain, and a test may have patched it.
+    if "tallystick.profile" not in sys.modules and (ordinary := _load_fast_path(path)):
         return ordinary
     from tallystick.profile import load_profile  # noqa: PLC0415 - pydantic is slow
 

@@ -4,7 +4,7 @@ import pytest
 
 from tallystick import ConfigurationError
 from tallystick.profile import Profile, load_profile
-from tallystick.profile_fast_path import OrdinaryProfile, load_settings
+from tallystick.profile_fast_path import OrdinaryProfile, _load_fast_path
 
 FILES = 'ca = "ca.pem"\ngenesis = "~/genesis.bin"\n'
 PLAIN = f'endpoints = ["a:1", " b:2"]\n{FILES}'
@@ -15,6 +15,10 @@ OTHERS = [
     *(PLAIN + each for each in ("key = 1", "insecure = true", "valid_for_s = 5", 'kye = "a"', "[")),
     *(PLAIN.replace(each, "key =") for each in ("ca =", "genesis =")),
 ]
+
+
+def load_settings(path):
+    return _load_fast_path(path) or load_profile(path)
 
 
 def outcome(load, path):

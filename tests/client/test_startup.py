@@ -75,6 +75,9 @@ with ts.Client.from_profile(key="ann") as client:  # no mock has outlived its bl
     assert client.accounts.balance("ann.eur") > 0
     assert client.holds is client.holds and type(client.holds) is ts.Client.holds
 
+with patch("tallystick.profile.load_profile", wraps=ts.profile.load_profile) as load:
+    assert ts.Client.from_profile() and load.called
+
 mock = create_autospec(ts.Client, instance=True)
 mock.holds.capture("hold", 1), mock.cards(owner="shop"), mock.cards.end("card"), mock.balance("a")
 for wrong in (mock.holds.capture, mock.balance, lambda: mock.cards(seller="shop")):
@@ -85,7 +88,16 @@ for wrong in (mock.holds.capture, mock.balance, lambda: mock.cards(seller="shop"
     raise AssertionError(wrong)
 """
 SUBCLASS_AND_THREADS = """
+import itertools, threading, time
 from concurrent.futures import ThreadPoolExecutor
+
+class SlowImports:
+    threads = []
+
+    def find_spec(self, name, *_):
+        if name.startswith("tallystick"):
+            self.threads.append(threading.get_ident())
+            time.sleep(0.002)
 
 class Verbose(ts.Client):
     def claims(self):
@@ -94,7 +106,10 @@ class Verbose(ts.Client):
 with Verbose.from_profile(key="ann") as client, ThreadPoolExecutor(12) as threads:
     assert client.claims() == client.claims() == ["no more"]
     names = ["holds", "bridges", "price_lists", "cards"] * 3
+    sys.meta_path.insert(0, SlowImports())
     assert len({*threads.map(lambda name: getattr(client, name), names)}) == 4
+    assert len([*itertools.groupby(SlowImports.threads)]) <= 4  # one group after another
+assert ts.client.AsyncClient is ts.AsyncClient
 assert ts.profile.load_profile().endpoints and ts.client.BlockingHold is ts.BlockingHold
 """
 

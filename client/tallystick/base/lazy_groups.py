@@ -5,15 +5,21 @@ of its groups at once, because their first use is on an event loop.
 """
 
 import inspect
+import os
 import pkgutil
+import threading
 from collections.abc import Callable
 from types import FunctionType
-from typing import Self, cast
+from typing import Final, Self, cast
 
 from tallystick.base.blocking_calls import Blocking, iterates, waits
 from tallystick.base.client_base import ClientCore
 from tallystick.base.connection import Connection
 from tallystick.base.method_groups import Group, as_defined, grouped
+
+# Python's import locks can deadlock when one thread imports a package and another its submodule.
+# Each process has its own lock, because nobody would release one that was held during a fork.
+_LOCKS: Final[dict[int, "threading.RLock"]] = {}
 
 
 def wrappers_of(kind: type) -> dict[str, Callable[..., object]]:
@@ -33,8 +39,7 @@ class LazyGroup:
     def __init__(self, twin: str, handwritten: str = "") -> None:
         self._twin, self._handwritten = twin, handwritten
         self.class_name = f"Blocking{twin.partition(':')[2]}"
-        # Threads may load a group at the same time. All of them use the first result.
-        self._loaded: list[Group[object]] = []
+        self._loaded: Group[object] | None = None
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._module, self._name = owner.__module__, name
@@ -51,16 +56,20 @@ class LazyGroup:
     @property  # type: ignore[misc]  # nothing assigns it
     def __class__(self) -> type:
         """Presents a callable group as a method, so that `mock.create_autospec` omits `self`."""
-        is_callable = self._loaded and "__call__" in vars(self._loaded[0].kind)
+        is_callable = self._loaded and "__call__" in vars(self._loaded.kind)
         return FunctionType if is_callable else LazyGroup
 
     def load(self) -> Group[object]:
-        if not self._loaded:
-            twin = pkgutil.resolve_name(self._twin)
-            group = Group[object](self._blocking_class(twin), twin)
-            group.name = self._name
-            self._loaded.append(group)
-        return self._loaded[0]
+        return self._loaded or self._import()
+
+    def _import(self) -> Group[object]:
+        with _LOCKS.setdefault(os.getpid(), threading.RLock()):
+            if self._loaded is None:
+                twin = pkgutil.resolve_name(self._twin)
+                group = Group[object](self._blocking_class(twin), twin)
+                group.name = self._name
+                self._loaded = group
+            return self._loaded
 
     def _blocking_class(self, twin: type) -> type:
         if self._handwritten:
