@@ -242,9 +242,10 @@ def _only(subcommand: str, app: typer.Typer) -> typer.Typer:
         for each in app.registered_commands
         if each.callback and subcommand == (each.name or each.callback.__name__.replace("_", "-"))
     ]
-    # Without a callback, typer would turn a group of one command into that command.
-    if wanted and app.registered_callback:
+    if wanted and (app.registered_callback or len(app.registered_commands) > 1):
         app = copy(app)
+        if not (app.registered_callback or app.info.callback):
+            app.callback()(lambda: None)  # or typer would turn the group into its only command
         app.registered_commands, app.registered_groups = wanted, []
     return app
 

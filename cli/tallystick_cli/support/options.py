@@ -27,7 +27,6 @@ from tallystick_cli.support import keyring
 from tallystick_cli.support.address_book import AddressBook, load_book
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.output import Report, Table
-from tallystick_cli.support.refusal_messages import explain_rejection
 from tallystick_cli.support.session import Owns, Session, find_signer, owner_matcher
 from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId
 from tallystick_ledger.signing.keys import ExternalKey
@@ -207,7 +206,9 @@ def session(
         try:
             yield opened
         except RecordRefused as error:
-            explain_rejection(opened, error)
+            from tallystick_cli.support import refusal_messages  # noqa: PLC0415 - rarely needed
+
+            refusal_messages.explain_rejection(opened, error)
             raise
         except AccessDenied as error:
             names = [held.name for held in keyring.local_keys(directory)]
