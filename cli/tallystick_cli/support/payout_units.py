@@ -50,7 +50,9 @@ _MONEY_STEM: Final = re.compile(
     "|(para|uang|waers|whg)$|.*(zahl|geld|einheit|betrag|плат|сумм|[付款钱額额払]|结算|[单単單]位)"
 )
 # These headings say nothing about their column.
-_VAGUE_HEADING: Final = re.compile("(unnamed|column|col|field|spalte|列|to|from|code|rate)?[0-9]*")
+_VAGUE_HEADING: Final = re.compile(
+    "([a-z]|unnamed|column|col|field|spalte|列|to|from|code|rate)?[0-9]*"
+)
 _QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|^count$|tokens|hours|menge|数量|用量")
 _SCALE_HEADING: Final = re.compile("^units$|scale|denom|^(amount|金额)(in|type|units?|单位)$")
 _IN_WORDS_HEADING: Final = re.compile("words|text|大写")

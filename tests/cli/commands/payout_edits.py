@@ -109,9 +109,7 @@ class Sheet:
             cells[heading] = pattern.format(cells[heading])
 
     def add_currency(self) -> None:
-        heading = self.random.choice(
-            ("Payout currency", "asset", "Moneda", "paid in", "fx", "unit")
-        )
+        heading = self.random.choice(("Payout currency", "asset", "Moneda", "paid in", "x", "unit"))
         sign = "元" if self.encoding == "gbk" else "€"
         self.add_column(heading, self.random.choice((("USD",), ("",), ("CNY",))))
         self.random.choice(self.rows).cells[heading] = self.random.choice(("CNY", "eur", sign))

@@ -32,7 +32,7 @@ WITH_NOTICE = [
     with_columns("invoice subtotal,invoice ccy", "€1.00,EUR", '"1,00 €",EUR'),
     with_columns("invoice grand total,invoice ccy", "(1.00),EUR"),
     *(with_columns(heading, "PHP", "CAD") for heading in UNRELATED_HEADINGS.split(",")),
-    with_columns("x", "n/a", "₺"),
+    with_columns("badge", "n/a", "₺"),
 ]
 SAME_PAYOUT = [
     *WITH_NOTICE,
@@ -123,7 +123,7 @@ REFUSED = {
     CLEAN + "k,shop,90\n": "till has 100.00 USD available, but the unpaid rows need 105.50 USD",
     with_columns("Payout currency", "CNY"): "Line 2: The column 'Payout currency' says 'CNY'",
     with_columns("x", "USD", "kes"): "Line 3: The column 'x' says 'kes'",
-    with_columns("fx", "n/a", "₺"): "Line 3: The column 'fx' says '₺'",
+    with_columns("x", "n/a", "₺"): "Line 3: The column 'x' says '₺'",
     **{with_columns(heading, "EUR"): "'EUR'" for heading in MONEY_HEADINGS.split(",")},
     **{with_columns(headings, "EUR,0.30"): "'EUR'" for headings in FALSE_PAIRS},
     with_columns("invoice ccy", "EUR"): "says 'EUR'",
@@ -145,8 +145,8 @@ REFUSED = {
     with_columns("token", "WBTC"): "says 'WBTC'",
     with_columns("Devise", "Chinese yuan"): "says 'Chinese yuan'",
     with_columns("Devise", "Jamaican dollar"): "says 'Jamaican dollar'",
-    with_columns("fx", "CAD").replace("amount", "amount ($)"): "says 'CAD'",
-    with_columns("fx,currency", "CNY,USD", "CNY,"): "Line 3: The column 'fx' says 'CNY'",
+    with_columns("x", "CAD").replace("amount", "amount ($)"): "says 'CAD'",
+    with_columns("x,currency", "CNY,USD", "CNY,"): "Line 3: The column 'x' says 'CNY'",
     with_columns("targetCurrency,amountCurrency", "EUR,target"): "The amount is in 'EUR'",
     with_columns("unit", "元"): "The amount is in '元'",
     with_columns("unit", "tokens"): "The amount is in 'tokens'",
