@@ -212,6 +212,8 @@ async def test_the_fake_cluster_responds_like_a_node(layout):
             (found, grpc.aio.insecure_channel(cluster.endpoints[0], DIRECT)),
         ):
             results.update(enumerate(await submit_all(channel, messages)))
+        with pytest.raises(ts.IdConflict):
+            await real.submit(messages[codes.index(ts.Code.ID_CONFLICT)], deadline_s=20)
     assert [expected[number][0][0][0] for number in range(len(codes))] == [*codes]
     different = [name for name in expected if found[name] != expected[name]]
     assert not different, "\n".join(f"{x}: {found[x]} is not {expected[x]}" for x in different)

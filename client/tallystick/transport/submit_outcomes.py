@@ -254,7 +254,11 @@ def apply_response(
         if code and code < FIRST_RESULT_CODE:
             _handle_rejection(waiting, code, step, storage_full=response.storage_full)
             continue
-        if record_count != waiting.stored.record_count or result_bytes is None:
+        # A conflict that the leader finds at admission has no records in the log.
+        is_unlogged = code == Code.ID_CONFLICT and not record_count
+        if (
+            record_count != waiting.stored.record_count and not is_unlogged
+        ) or result_bytes is None:
             _handle_bad_response(waiting, step)
             continue
         try:
