@@ -40,14 +40,20 @@ PROTO_OUT ?= proto
 ALONE := env -u MAKEFLAGS -u MFLAGS
 
 PYTEST_FLAGS ?=
-# Test workers; tests/conftest.py defines which tests must run serially. The long suites get one
-# more worker, because two of them mostly wait for clusters. A crashed worker aborts the run, which
-# would otherwise hang.
+# Test workers: tests/scheduling.py. The thorough suite gets one more, because its tests often wait
+# for nodes. A crashed worker aborts the run, which would otherwise hang.
 PARALLEL ?= -n 3 --no-loadscope-reorder --max-worker-restart=0
 # Directory for JUnit test reports. Empty for no reports.
 REPORTS ?=
-# `ci` or `extended`: run only this set of a slow suite (tests/extended.py). Empty for both sets.
+# `ci` or `extended`: run only this tier of a slow suite (tests/tiers.py). Empty for both.
 SET ?=
+# Folders or modules for `make test-thorough`. Empty for all.
+TESTS ?=
+# These check the repository's style, documents and public names.
+REPOSITORY_TESTS := tests/test_tidy.py tests/test_docs.py tests/project \
+	tests/released/test_public_api.py
+# Parts of `make test-all` (.ci/parts.py). Empty for all.
+PARTS ?=
 SUITE_FLAGS = $(if $(SET),--test-set=$(SET)) \
 	$(if $(REPORTS),--junitxml=$(REPORTS)/$@$(SET:%=-%).xml) $(PYTEST_FLAGS)
 SEEDS ?= 1
@@ -68,9 +74,10 @@ OPERATIONS := .build/operations
 # ClickHouse's engine, with which these tests query an export.
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
-REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
-	$(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp $(REAL)/jupyter/.stamp $(IDENTITY) \
-	$(REAL)/grpcurl/bin/grpcurl
+EXTENDED_PROGRAMS := $(REAL)/node/vercel.mjs $(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp \
+	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl
+REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(IDENTITY) \
+	$(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
 OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp
 
 .PHONY: help
@@ -79,10 +86,10 @@ help:
 	@echo "make economy a day of a token economy; ECONOMY='--requests 500 --seconds 30'"
 	@echo "make demo    three nodes settle real usage and survive a kill"
 	@echo "make test    the tests to run while working: minutes"
-	@echo "make test-all   the checks of CI, then make test-extended: all other tests"
+	@echo "make test-all   all checks, in parts that resume; PARTS='node real'"
 	@echo "make test-real  the gateway with a real model server and real clients"
 	@echo "make test-browser  the web console in Chromium"
-	@echo "make check   format, lint, types, then make test"
+	@echo "make check   format, lint, types, make test, and the repository's own rules"
 	@echo "make lint    the first three of these"
 	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
 	@echo "make proto   the generated code of proto/tallystick_proto/v1"
@@ -174,47 +181,34 @@ economy: build
 test: build
 	@$(BIN)/pytest $(PARALLEL) $(if $(REPORTS),--junitxml=$(REPORTS)/test.xml) $(PYTEST_FLAGS)
 
-# These three targets run all of their suites, also after one has failed.
-.PHONY: test-all
-test-all:
-	@$(MAKE) --keep-going test-ci test-extended
-
 .PHONY: test-ci
 test-ci:
 	@.ci/run --no-install
 
-# What CI leaves out. cargo compiles while the tests wait, and `fuzz-again` reports its errors.
-.PHONY: test-extended
-test-extended: build test-programs $(VENV)/.stamp-browser
-	@nice -n 19 $(MAKE) compile-fuzzers >/dev/null 2>&1 & \
-		trap wait EXIT; \
-		$(MAKE) --keep-going SET=extended test-thorough test-last-release small-suites
+.PHONY: test-all test-extended
+test-all:
+	@"$(PYTHON)" .ci/parts.py $(PARTS)
 
-# These suites leave room for a second one. Those with several workers use the same ports, and so
-# take turns.
-.PHONY: small-suites
-small-suites:
-	@$(MAKE) --keep-going test-real test-operations test-browser \
-		>.build/small-suites.log 2>&1 & \
-		status=0; \
-		$(MAKE) --keep-going test-install test-faults fuzz-again || status=1; \
-		wait $$! || status=1; \
-		cat .build/small-suites.log; \
-		exit $$status
+test-extended: test-all
 
-# Downloads the programs and models of the suites below, each of which also downloads its own.
+# Imports the tests of all tiers and suites, and runs none.
+.PHONY: collect-tests
+collect-tests: $(VENV)/.stamp-browser
+	@$(BIN)/pytest --collect-only -q -m '' | grep -v '^tests/.*::'
+
+# Downloads the programs and models of `make test-real`, while other steps compute.
 .PHONY: test-programs
-test-programs: $(REAL_PROGRAMS) $(OPERATIONS_PROGRAMS)
+test-programs: $(REAL_PROGRAMS)
 
 .PHONY: test-thorough
 test-thorough: build
-	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(SUITE_FLAGS)
+	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(TESTS) $(SUITE_FLAGS)
 
 # Installs into empty environments: from a git URL, from a release's files, alongside LiteLLM, at
 # the lower bounds of the dependencies, and on conda-forge's newest Python.
 .PHONY: test-install
 test-install: build
-	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2 --dist loadfile) -m install tests/project \
+	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m install tests/project \
 		$(SUITE_FLAGS)
 
 # A rolling upgrade from the last release, which is built from the git history.
@@ -230,7 +224,7 @@ test-last-release: build
 # The data that each release has stored: tests/stored/README.md.
 .PHONY: test-stored
 test-stored: build
-	@$(BIN)/pytest tests/stored $(SUITE_FLAGS)
+	@$(BIN)/pytest -m '' tests/stored $(SUITE_FLAGS)
 
 # Three years of a ledger and a hub for each of SEEDS. The thorough tests have a short version.
 .PHONY: test-ageing
@@ -358,14 +352,10 @@ test-core: build
 	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
 	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
 
-# These only compile for `test-upgrade` and `fuzz`, while other tests wait.
+# Only compiles for `test-upgrade`, while other tests wait.
 .PHONY: compile-release
 compile-release:
 	@$(BIN)/python -c 'from tests.released import programs; programs.build_last()'
-
-.PHONY: compile-fuzzers
-compile-fuzzers:
-	@$(BIN)/python -c 'from tests.fuzz import run; run.build()'
 
 .PHONY: lint
 lint: build
@@ -386,6 +376,7 @@ lint-rust:
 
 .PHONY: check
 check: lint test
+	@$(MAKE) test-thorough SET=ci PARALLEL= TESTS='$(REPOSITORY_TESTS)'
 
 .PHONY: bench
 bench:  # measures what a wheel would install

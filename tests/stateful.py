@@ -1,6 +1,6 @@
 """Helpers that size Hypothesis state machine runs and check that they catch planted faults.
 
-`make test` runs each machine for a few seconds with fixed examples. `TALLYSTICK_MACHINES=20` runs
+A normal run tries each machine for a few seconds with fixed examples. `TALLYSTICK_MACHINES=20` runs
 twenty times as many. See tests/fuzz/README.md.
 """
 

@@ -11,6 +11,8 @@ import pytest
 from tests.tidy import python_rules, rust_rules, sdk_rules, size_rules, text_rules
 from tests.tidy.source import PACKAGE_DIRECTORIES, Finding, Rule, Source, read_sources
 
+pytestmark = pytest.mark.thorough
+
 RULES: tuple[Rule, ...] = (
     python_rules.deterministic_calls,
     python_rules.deterministic_imports,

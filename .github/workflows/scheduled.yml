@@ -12,13 +12,26 @@ env:
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "names=$(sudo python3 .ci/parts.py --list)" >> "$GITHUB_OUTPUT"
+
   tests:
+    needs: parts
     strategy:
       fail-fast: false
       matrix:
-        target: [test-all, test-ageing]
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -37,10 +50,10 @@ jobs:
       # As root, because `make test-operations` creates network namespaces.
       - run: >-
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
-          make ${{ matrix.target }} REPORTS=.build/reports SEEDS="1 2 3 4 5"
+          make test-all PARTS=${{ matrix.part }} SEEDS="1 2 3 4 5"
       - uses: actions/upload-artifact@v4
-        if: ${{ !cancelled() && matrix.target == 'test-all' }}
+        if: ${{ !cancelled() }}
         with:
-          name: reports
-          path: .build/reports
+          name: reports-${{ matrix.part }}
+          path: .build/test-all
           include-hidden-files: true

@@ -20,7 +20,8 @@ from rich.console import Console
 
 from tallystick import Client, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
-from tallystick_cluster.layout import CLIENT_DIRECTORY, ClusterLayout, write_client_profile
+from tallystick.profile import CLIENT_DIRECTORY
+from tallystick_cluster.layout import ClusterLayout, write_client_profile
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_ledger.ids import operator_principal
 from tallystick_ledger.records.kinds import Scope

@@ -3,7 +3,7 @@
 import pytest
 from tests.ageing.__main__ import MIN_BURSTS, SHORT_RUN, run
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_800), pytest.mark.extended]
 
 
 def test_responses_about_old_records_are_unchanged_after_four_months(tmp_path):

@@ -3,7 +3,7 @@
 import pytest
 from tests.ageing.__main__ import run_with_clock
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 
 def test_only_reads_of_deleted_log_need_the_archive(tmp_path):

@@ -108,6 +108,7 @@ def test_console_works_from_first_login_to_refund(browser, dev, tmp_path):
     assert errors == []  # such as a violation of the content security policy
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("count", [4, 20])
 def test_one_code_redeemed_from_many_browsers_at_once_credits_once(browser, dev, count):
     gateway = ["--dir", dev.directory / "gateway"]
@@ -142,6 +143,7 @@ def test_one_code_redeemed_from_many_browsers_at_once_credits_once(browser, dev,
         page.context.close()
 
 
+@pytest.mark.extended
 def test_pages_are_accessible_and_fit_a_phone_screen(browser, tmp_path):
     from axe_playwright_python.sync_playwright import Axe  # noqa: PLC0415 - `make test` lacks it
 

@@ -32,7 +32,7 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_console.web.text import translations
 from tallystick_gateway.problems import ProblemKind
 
-pytestmark = [pytest.mark.browser, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.browser, pytest.mark.timeout(900), pytest.mark.extended]
 PNG, LONG = "iVBORw0KGgo=", "word " * 40_000
 
 

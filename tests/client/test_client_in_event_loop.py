@@ -9,6 +9,8 @@ from tallystick import Client, errors
 from tallystick.profile import find_profile
 from tallystick.texts.address_book import FILE_NAME
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 

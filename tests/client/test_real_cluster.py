@@ -238,6 +238,7 @@ def test_client_with_a_slow_clock_can_pay(layout: ClusterLayout, accounts: Accou
         assert payee.accounts.balance(shop) == before + 3
 
 
+@pytest.mark.thorough
 def test_the_example_of_the_readme_runs(layout: ClusterLayout, repository_root: Path) -> None:
     readme = (repository_root / "README.md").read_text()
     (example,) = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
@@ -249,6 +250,7 @@ def test_the_example_of_the_readme_runs(layout: ClusterLayout, repository_root: 
     assert ran.stdout.split()[1:] == ["7250", "2750"]
 
 
+@pytest.mark.thorough
 def test_audit_log_lists_account_reads_from_all_nodes(
     layout: ClusterLayout, accounts: Accounts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -356,7 +358,6 @@ def test_a_record_is_proved_by_all_nodes_and_checked_offline(
     assert run("checkpoint", str(watched), *cluster).exit_code == 6
 
 
-@pytest.mark.thorough
 async def test_callers_do_not_notice_that_the_leader_is_killed(
     layout: ClusterLayout, accounts: Accounts
 ) -> None:

@@ -26,6 +26,8 @@ from tallystick.prices.errors import PriceError
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def page(repository_root: Path) -> str:

@@ -10,6 +10,8 @@ from tests.client.cluster_profile import cluster_in
 
 from tallystick_ledger.codes import Code
 
+pytestmark = pytest.mark.thorough
+
 # An application server on which only the client is installed.
 PROGRAM = """
 import sys
@@ -57,7 +59,6 @@ REST = (
 )
 
 
-@pytest.mark.thorough
 def test_a_server_without_the_core_signs_customers_up_and_charges_them(tmp_path: Path) -> None:
     with cluster_in(tmp_path):
         command = [sys.executable, "-c", PROGRAM, str(tmp_path)]
@@ -71,7 +72,12 @@ def test_a_server_without_the_core_signs_customers_up_and_charges_them(tmp_path:
 def pass_without_core(*files: Path) -> None:
     """Runs test files in a separate process in which the SDK cannot find the core."""
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.client.without_core"]
-    command += ["-p", "no:cacheprovider", "-m", "not (cluster or thorough or install or faults)"]
+    command += [
+        "-p",
+        "no:cacheprovider",
+        "-m",
+        "not (cluster or thorough or extended or install or faults)",
+    ]
     own = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST")}
     ran = subprocess.run(
         [*command, *map(str, files)], env=own, capture_output=True, text=True, check=False
@@ -79,11 +85,10 @@ def pass_without_core(*files: Path) -> None:
     assert ran.returncode == 0, ran.stdout[-4_000:]
 
 
-@pytest.mark.thorough
 def test_payment_and_onboarding_tests_pass_without_native_core() -> None:
     pass_without_core(*(Path(__file__).parent / name for name in QUICK))
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_remaining_sdk_tests_pass_without_native_core() -> None:
     pass_without_core(*(Path(__file__).parent / name for name in REST))

@@ -32,6 +32,7 @@ def with_quota(envelope_count):
     return SmallQuota()
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 def test_calls_are_paid_through_a_kill_a_restart_and_a_join(tmp_path):
     async def serve(layout, population):

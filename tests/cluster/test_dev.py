@@ -117,7 +117,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("dev") / "ledger"
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
     place: Path, repository_root: Path, tmp_path: Path
 ) -> None:
@@ -147,7 +147,7 @@ def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
     assert " for demo: " in verified.stdout
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_restart_reuses_the_ledger_and_applies_a_price_list(place: Path, tmp_path: Path) -> None:
     (tmp_path / "prices.csv").write_text("model;input;output\nfree;free;free\nours;1,50;6\n")
     with testing.running(place) as ledger:
@@ -173,7 +173,7 @@ def test_restart_reuses_the_ledger_and_applies_a_price_list(place: Path, tmp_pat
         assert int(str(paid["receipt"])) > int(str(before["receipt"]))
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 def test_providers_are_paid_directly_and_follow_the_options_of_each_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -219,7 +219,7 @@ def test_providers_are_paid_directly_and_follow_the_options_of_each_start(
     assert "reader.key already exists" in taken.stderr.replace("\n", "")
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_sample_traffic_covers_a_month_and_the_real_clock_returns(tmp_path: Path) -> None:
     day_ns = 86_400 * 10**9
     with testing.running(tmp_path, "--sample-traffic", "--time-zone=Asia/Shanghai") as ledger:

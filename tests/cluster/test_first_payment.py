@@ -10,7 +10,7 @@ from tests.cluster.user_directory import cluster_directory
 from tallystick.profile import CLUSTER_DIRECTORY
 
 __all__ = ["cluster_directory", "run"]  # a fixture
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def test_printed_commands_produce_a_verified_receipt(run: Run) -> None:

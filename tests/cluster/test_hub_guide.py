@@ -24,12 +24,7 @@ from tests.earlier_clock import earlier_clock
 from tallystick import Client, Scope
 
 __all__ = ["cluster_directory", "run"]  # fixtures
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.patient,
-    pytest.mark.thorough,
-    pytest.mark.timeout(900),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900), pytest.mark.extended]
 
 PARTIES = ("operator", "finance", "platform", "lab-a", "lab-b", "sales", "support")
 UNPAID = "0123456789abcdef0123456789abcdef"

@@ -43,6 +43,8 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import INCARNATION_FILE
 
+pytestmark = pytest.mark.thorough
+
 # With many threads and much memory to free, it takes a while to exit.
 LOCK_HOLDER = """
 import fcntl, sys, threading, time
@@ -219,7 +221,6 @@ def test_node_starts_on_a_full_disk_after_freeing_space(
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_node_can_be_started_killed_restarted_and_stopped(cluster: ClusterLayout) -> None:
     start_node(cluster, 1)
     assert wait_ready(cluster) == 1
@@ -247,7 +248,6 @@ def test_node_can_be_started_killed_restarted_and_stopped(cluster: ClusterLayout
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_startup_failure_error_quotes_the_node_log(cluster: ClusterLayout) -> None:
     (cluster.node_directory(1) / INCARNATION_FILE).unlink()
     process = start_node(cluster, 1)
@@ -296,7 +296,6 @@ def test_no_leader_error_reports_expired_certificates(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
     three = create_cluster(tmp_path / "three", node_count=3, now_ns=time.time_ns())
     start_node(three, 1)
@@ -311,7 +310,6 @@ def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
         stop_nodes(three)
 
 
-@pytest.mark.thorough
 def test_a_killed_process_counts_until_its_last_thread_is_gone(tmp_path: Path) -> None:
     """The main thread exits first, while the other threads still hold the store's lock."""
     lock = tmp_path / "lock"

@@ -18,12 +18,7 @@ from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 
 __all__ = ["past"]  # a fixture
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.thorough,
-    pytest.mark.patient,
-    pytest.mark.timeout(600),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
 

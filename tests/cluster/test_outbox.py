@@ -21,7 +21,7 @@ from tallystick import Client
 from tallystick_cluster import manage
 
 __all__ = ["layout"]  # a fixture
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 # Kills a process when a payment has been committed, and before the program learns of that.
 _KILL = """

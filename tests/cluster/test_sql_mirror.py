@@ -18,7 +18,7 @@ from tallystick_cluster import manage
 
 __all__ = ["layout"]  # fixtures
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 ACCOUNTS = "shop.usd", "shop.spare"
 
 

@@ -10,8 +10,10 @@ import pytest
 from tallystick_core import NotLeader, ProposalDropped, RaftRole
 from tests.core.raft_sim import ELECTION_TICK, Cluster, CoreOptions, SimNode
 
+pytestmark = pytest.mark.thorough
+
 SCHEDULES = 200
-QUICK_SCHEDULES = 50
+CI_SCHEDULES = 50
 STEPS = 2000
 
 
@@ -188,10 +190,10 @@ class Chaos:
 @pytest.mark.parametrize(
     "seed",
     [
-        *range(QUICK_SCHEDULES),
+        *range(CI_SCHEDULES),
         *(
-            pytest.param(seed, marks=pytest.mark.thorough)
-            for seed in range(QUICK_SCHEDULES, SCHEDULES)
+            pytest.param(seed, marks=pytest.mark.extended)
+            for seed in range(CI_SCHEDULES, SCHEDULES)
         ),
     ],
 )
@@ -206,7 +208,7 @@ def test_random_fault_schedules_are_safe_and_converge(seed: int) -> None:
         assert entries.get(place, payload) == payload
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_fault_schedules_cover_elections_commits_and_disk_fetches() -> None:
     """Chaos that never loses a leader or overwrites a log would prove nothing."""
     terms, committed, fetched, replaced = 0, 0, 0, 0

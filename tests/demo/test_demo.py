@@ -18,7 +18,7 @@ from tallystick_cluster.manage import process_of
 from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger.genesis import Genesis
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.unforked]
 
 COMMAND = (sys.executable, "-c", "from tallystick.cli import main; main()", "demo")
 REQUESTS = 300

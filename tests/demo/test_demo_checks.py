@@ -30,6 +30,8 @@ from tallystick_ledger.records import Reserve
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AccountRow
 
+pytestmark = pytest.mark.thorough
+
 USAGE = (Usage(1, 374, 44), Usage(2, 396, 109), Usage(3, 879, 55))
 OFFERS = (Offer("one", 150, 600, share=1), Offer("two", 400, 1_600, share=1))
 PROOFS = [

@@ -7,6 +7,8 @@ from tallystick_cluster.manage import NodeState
 from tallystick_demo.leader_outage import find_leader, longest_gap_s
 from tallystick_proto.v1 import ledger_pb2
 
+pytestmark = pytest.mark.thorough
+
 
 def _state(raft_id: int, role: str | None) -> NodeState:
     status = None if role is None else ledger_pb2.GetStatusResponse(raft_id=raft_id, role=role)

@@ -17,6 +17,8 @@ from tallystick_demo.request_plan import (
     make_plan,
 )
 
+pytestmark = pytest.mark.thorough
+
 WEIGHTS = (ClientWeight(7, 60), ClientWeight(3, 30), ClientWeight(9, 9), ClientWeight(1, 1))
 USAGE = tuple(Usage(number, 100 + number, number % 50) for number in range(1, 401))
 

@@ -21,12 +21,7 @@ from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import AccountId, TimestampNs
 
 # Takes two minutes, mostly for the cards' notice period.
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.thorough,
-    pytest.mark.patient,
-    pytest.mark.timeout(420),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420), pytest.mark.extended]
 
 REQUESTS = 150
 

@@ -25,6 +25,8 @@ from tallystick_demo.economy.simulated_day import Day, format_time_of_day
 from tallystick_demo.economy.vouchers import commitment_hash
 from tallystick_ledger.ids import NS_PER_S
 
+pytestmark = pytest.mark.thorough
+
 ALL = 20_000
 WEIGHTS = load_weights()
 
@@ -111,7 +113,7 @@ def test_tokens_are_counted_on_one_meter_each(plan: Plan) -> None:
     assert usage.input_length == job.worst_usage.input_length
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_no_request_costs_more_than_its_worst_case(plan: Plan, books: Catalogs) -> None:
     for job in plan.jobs[::97]:
         cost = max_price_nano(books, job.offer, job.usage)
@@ -126,7 +128,7 @@ def test_invalid_plan_arguments_are_rejected(change: dict[str, object]) -> None:
         make_plan(arrivals, (ClientWeight(1, 1),), seed=1)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_catalogs_contain_all_offered_models(books: Catalogs) -> None:
     assert len({each.bundled for each in PRICE_LISTS}) == 2
     for of in PRICE_LISTS:

@@ -23,6 +23,8 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.results import Cause
 from tallystick_ledger.rules import NEWEST
 
+pytestmark = pytest.mark.thorough
+
 BLOCKS_PER_LEDGER = 100
 # These seeds produce every code often enough. Adding a record kind can change that.
 FULL_LEDGERS = range(50, 150)
@@ -66,7 +68,6 @@ LATER = {
 }
 
 
-@pytest.mark.thorough
 def test_engines_agree_on_200_random_blocks() -> None:
     tally = Tally()
     for seed in SHORT_LEDGERS:
@@ -77,7 +78,6 @@ def test_engines_agree_on_200_random_blocks() -> None:
     assert set(tally.causes) == set(Cause)
 
 
-@pytest.mark.thorough
 def test_engines_agree_on_random_blocks_under_newest_rules() -> None:
     """Covers a ledger created with the newest rules and one upgraded to them."""
     tally = Tally()
@@ -87,7 +87,6 @@ def test_engines_agree_on_random_blocks_under_newest_rules() -> None:
     assert tally.pairs[UPGRADE, Code.OK] == NEWEST - 1
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(1800)
 def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
     tally = Tally()
@@ -102,7 +101,7 @@ def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
     assert tally.pairs[raw.CREDIT_LIMIT, Code.CAP_EXCEEDED] >= MIN_OF_A_CODE
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("third", range(3))
 def test_engines_agree_on_10000_random_blocks(

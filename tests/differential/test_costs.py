@@ -10,6 +10,8 @@ from tests.differential.worst_cases import ALIKE, CROWDS
 
 from tallystick_ledger.records import Kind
 
+pytestmark = pytest.mark.thorough
+
 # The ratios vary by more than a factor of two between processors, so each bound is at least twice
 # the highest measurement. A quadratic cost would far exceed them.
 MOST_TIMES: Final = 40
@@ -56,7 +58,7 @@ def test_window_close_cost_is_bounded_with_many_open_disputes() -> None:
     assert cost.undone < 500
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_cost_of_disputes_with_nothing_to_defer_is_bounded() -> None:
     """Removing the disputes one by one would cost as much as 10,000 TRANSFERs."""
     crowd = partial(worst_cases.reopened, disputes=5_120)
@@ -65,7 +67,7 @@ def test_cost_of_disputes_with_nothing_to_defer_is_bounded() -> None:
     assert cost.undone < 3_000
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_no_kind_costs_more_than_forty_transfers() -> None:
     bounds = {name: MOST_TIMES_IN_A_CROWD for kind in CROWDS.values() for name in kind}
     bounds |= dict.fromkeys(CROWDS[Kind.KILL], MOST_TIMES_OF_A_KILL)
@@ -87,7 +89,7 @@ def test_no_kind_costs_more_than_forty_transfers() -> None:
     assert too_slow == {}
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("version", MOST_TIMES_OF_A_BLOCK)
 @pytest.mark.parametrize("kind", NETTING, ids=lambda kind: kind.name)
 def test_cost_of_block_full_of_netting_is_bounded(kind: Kind, version: int) -> None:

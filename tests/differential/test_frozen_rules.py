@@ -18,7 +18,7 @@ from tallystick_ledger.records import ReferenceWindow
 from tallystick_ledger.rules import THIRD, Rules
 from tallystick_ledger.spec import State, apply_block, digest
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 SECOND, NEWER = Rules.of(THIRD - 1), Rules.of(THIRD)
 DIFFERENCES: Final = {

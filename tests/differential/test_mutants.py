@@ -62,7 +62,7 @@ from tallystick_ledger.state_rows import (
     KeyRow,
 )
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 SMALL_LOG_BLOCKS = 6
 SEED = 2_008

@@ -73,6 +73,7 @@ RELEASED: Final = (
 )
 
 
+@pytest.mark.thorough
 def test_vector_files_match_generator_output() -> None:
     for name, text in execution_cases.render().items():
         written = (DIRECTORY / name).read_text(encoding="utf-8")

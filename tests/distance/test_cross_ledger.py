@@ -14,7 +14,7 @@ from tallystick_cluster.manage import kill_node, wait_ready
 from tallystick_ledger.proofs.cross_ledger import verify_crossing
 from tallystick_loadtests.distance.proxy import DelayingProxy
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def introduce(side, party, to, name, *options):

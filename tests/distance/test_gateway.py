@@ -15,7 +15,7 @@ from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.commands.cluster import make_cluster
 from tallystick_gateway import issue_api_key
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 PAYING_CALLERS = 8
 EMPTY_ACCOUNTS = 4

@@ -29,7 +29,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_node.admin.join import JOINING_FILE
 from tallystick_node.process_setup import launch_environment
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ from tallystick_ledger.limits import MAX_RECORDS, RECORD_BYTES
 from tallystick_node.admin import repair
 from tallystick_node.peers.identity import NodeIdentity
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture

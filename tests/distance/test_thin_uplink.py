@@ -26,7 +26,7 @@ from tallystick_cluster.manage import kill_node
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.limits import MAX_RECORDS, RECORD_BYTES
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 # At 2 Mbit/s, these rows take more than twice the short attempt timeout.
 ROWS, SHORT_TIMEOUT_S = 6_500, 1.5

@@ -32,8 +32,8 @@ BREAKS = pytest.mark.parametrize(
     "breaking",
     [
         pytest.param(SYNC_EIO, id="fdatasync EIO"),
-        pytest.param(SYNC_ENOSPC, id="fdatasync ENOSPC"),
-        pytest.param(MARK_EIO, id="pwrite EIO"),
+        pytest.param(SYNC_ENOSPC, id="fdatasync ENOSPC", marks=pytest.mark.extended),
+        pytest.param(MARK_EIO, id="pwrite EIO", marks=pytest.mark.extended),
     ],
 )
 

@@ -110,6 +110,7 @@ def _all_match(leading: Node) -> bool:
     return all(peer.match_index == status.last_index for peer in status.peers)
 
 
+@pytest.mark.extended
 async def test_followers_whose_syncs_fail_acknowledge_nothing(cluster: Cluster) -> None:
     """With three nodes, an acknowledgement from either follower would commit the block."""
     faulty = [FaultyNode(cluster.nodes[raft_id]) for raft_id in (2, 3)]

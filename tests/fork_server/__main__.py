@@ -157,6 +157,7 @@ def main() -> None:
     entry_point, sys.argv, sys.orig_argv = request["program"]
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _GROUP_SIGNALS)
     if ":" in entry_point:
+        sys.modules["__main__"].__package__ = None  # as in a script, for the usage message
         sys.exit(pkgutil.resolve_name(entry_point)())
     runpy.run_module(entry_point, run_name="__main__", alter_sys=True)
 

@@ -10,6 +10,8 @@ from tallystick_ledger.spec import transfer
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.state_rows import AccountRow
 
+pytestmark = pytest.mark.thorough
+
 PLACES = 24
 
 
@@ -21,12 +23,12 @@ def found() -> dict[int, list[compare.Blocks]]:
     return {place: [(blocks[place],), tuple(blocks[place:][:3])] for place in range(PLACES)}
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_spec_and_kernel_agree_on_execution_vectors(found: dict[int, list[compare.Blocks]]) -> None:
     assert compare.disagreements(found) == []
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_mutated_rule_is_reported_as_disagreement(
     found: dict[int, list[compare.Blocks]], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,7 +22,7 @@ from tests.hostile.peers import peer_channel
 from tallystick_node import limits
 from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 PEER_SERVICE = "tallystick.v1.Peer"
 # The statuses allowed for random input. An empty request is valid for some RPCs.

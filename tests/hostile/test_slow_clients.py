@@ -31,7 +31,7 @@ from tests.hostile.http2 import (
 from tallystick_node import limits
 from tallystick_proto.transport import wire
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 CONNECTIONS = 1_000
 FULL = 2_730

@@ -37,7 +37,7 @@ def _run(program: str, given: str = "") -> str:
     return ran.stderr
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_each_module_can_be_imported_first() -> None:
     assert _run(IMPORT_EACH, json.dumps(MODULES)).strip() == ""
 

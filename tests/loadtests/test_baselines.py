@@ -22,7 +22,7 @@ from tallystick_loadtests.hardware_probes import Machine
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.report import Report
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 ETCD_OUTPUT = """
 Summary:

@@ -37,7 +37,7 @@ from tallystick_node.storage.log import STATE_KEY
 from tallystick_node.storage.row_encoding import StateRow, index_key
 from tallystick_node.storage.store import Store
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 FIELDS = [
     *("profile", "nodes", "seconds", "transfers_per_s", "envelopes_per_s", "latency_ms"),

@@ -17,6 +17,8 @@ from tallystick_loadtests.errors import NotCaughtUpError
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_proto.v1 import ledger_pb2
 
+pytestmark = pytest.mark.thorough
+
 ENVELOPES = 20
 
 
@@ -145,8 +147,8 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
         yield made
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_node_paused_during_the_load_reports_no_loss_after_catch_up(nodes: Nodes) -> None:
     """If read immediately, its store would be missing the whole load."""
     traffic = setup_traffic(nodes.layout)

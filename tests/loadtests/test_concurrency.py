@@ -4,6 +4,8 @@ import pytest
 
 from tallystick_loadtests.concurrency import SpendingResult, SpendingWorkload, check_then_book, main
 
+pytestmark = pytest.mark.thorough
+
 
 def test_check_then_charge_model_overspends() -> None:
     outcome = check_then_book(SpendingWorkload(1, 128))
@@ -18,8 +20,8 @@ def test_an_outcome_is_bad_if_overspent_unused_or_miscounted() -> None:
     assert not SpendingResult(1_000, 990, 991, 0, 0).is_good
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_concurrent_streams_exhaust_a_budget_without_overspending(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

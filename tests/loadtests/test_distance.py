@@ -18,6 +18,8 @@ from tallystick_loadtests.distance.proxy import DelayingProxy
 from tallystick_loadtests.errors import SetupFailedError
 from tallystick_loadtests.setup import leader_first, populate
 
+pytestmark = pytest.mark.thorough
+
 TIMEOUT_S = 30
 HOUR_MS = 3_600_000
 
@@ -139,8 +141,8 @@ def test_errors_name_their_cause(proxy, server):
         proxy.forward(address_of(server), 1, mbit_per_s=0)
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_neither_nodes_nor_clients_bypass_the_proxy(tmp_path):
     layout = create_cluster(tmp_path, node_count=3, now_ns=time.time_ns())
     # A node that the proxy fails to recognize would get the longest round trip.

@@ -8,6 +8,8 @@ from typer.testing import CliRunner
 
 from tallystick_loadtests.flat import StateSize, app, is_flat, measure
 
+pytestmark = pytest.mark.thorough
+
 RECORDS = 250_000
 
 
@@ -22,7 +24,7 @@ def test_is_flat_requires_stable_size_after_the_longest_retention() -> None:
     assert not is_flat([part(40, 100), part(91, 100)])  # nothing to compare
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_state_size_plateaus_under_mixed_records() -> None:
     rows = measure(RECORDS).parts
     last = rows[-1]
@@ -34,7 +36,7 @@ def test_state_size_plateaus_under_mixed_records() -> None:
     assert not is_flat(early)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_command_reports_flat_state_size() -> None:
     ran = CliRunner().invoke(app, ["--records", str(RECORDS), "--json"])
     assert ran.exit_code == 0, ran.output

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_loadtests.growth import PARTS, app
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def test_growth_benchmark_reports_throughput_and_memory(

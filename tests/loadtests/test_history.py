@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 from tallystick_loadtests import history
 from tallystick_loadtests.history import app
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def run() -> tuple[int, str, str]:

@@ -10,7 +10,7 @@ import pytest
 
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = pytest.mark.cluster
 
 SWARM = ("-m", "tallystick_loadtests.swarm")
 
@@ -55,6 +55,7 @@ def test_swarm_command_starts_and_load_tests_its_own_cluster(tmp_path: Path) -> 
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_swarm_runs_with_load_steps_and_workers(tmp_path: Path) -> None:
     options = ("--steps", "2,4", "--step-s", "2", "--workers", "2", "--bulk-users", "0")
     done = _run(tmp_path, *SWARM, "run", "--nodes", "1", *options)
@@ -63,6 +64,7 @@ def test_swarm_runs_with_load_steps_and_workers(tmp_path: Path) -> None:
     assert "transfers/s by 4 users, 0 requests failed, 0 of " in summary
 
 
+@pytest.mark.extended
 def test_direct_locust_run_creates_a_cluster_and_verifies_envelopes(
     tmp_path: Path, repository_root: Path
 ) -> None:
@@ -74,6 +76,7 @@ def test_direct_locust_run_creates_a_cluster_and_verifies_envelopes(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_missing_acknowledged_envelope_fails_the_run(tmp_path: Path) -> None:
     assert _run(tmp_path, *SWARM, "up", "--dir", "own").returncode == 0
     (tmp_path / "own/load/acknowledged-1").write_bytes(bytes(32))
@@ -82,6 +85,7 @@ def test_missing_acknowledged_envelope_fails_the_run(tmp_path: Path) -> None:
     assert "locust: 1 of 1 acknowledged envelopes are missing" in done.stderr
 
 
+@pytest.mark.extended
 def test_worker_without_a_target_directory_exits(tmp_path: Path, repository_root: Path) -> None:
     """A worker needs its target as soon as it connects to its master. This test has no master."""
     code = f"""

@@ -18,7 +18,7 @@ from tallystick_loadtests.swarm.envelope_pool import single_pool
 from tallystick_loadtests.swarm.money import BalanceChanges, Capture, verify_balances
 from tallystick_loadtests.swarm.run import prepare_ledger
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 FILES = Path(__file__).parents[2] / "loadtests"
 

@@ -16,6 +16,8 @@ from tallystick_loadtests.metered_workloads import hold_messages, usage_messages
 from tallystick_loadtests.profiles import PAYEES
 from tallystick_loadtests.rate_card_setup import INPUT_PRICE, OUTPUT_PRICE, with_cards
 
+pytestmark = pytest.mark.thorough
+
 PAYERS = 3
 
 
@@ -35,7 +37,7 @@ def _records(envelope: bytes) -> Iterator[bytes]:
         yield envelope[at : at + RECORD_BYTES]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_vouchers_are_unique_and_cumulative_amounts_increase(population: Population) -> None:
     highest: dict[bytes, int] = {}
     for number in range(PAYEES + 2):

@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 from tallystick_loadtests.scaling.__main__ import app
 from tallystick_loadtests.scaling.ledger_jobs import measure_ledger
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ def test_state_jobs_are_measured_at_two_sizes(tmp_path, monkeypatch, jobs, job):
 
 
 @pytest.mark.cluster
-@pytest.mark.patient
+@pytest.mark.unforked  # it finds the console by its command line
 def test_ledger_jobs_run_in_order(tmp_path):
     costs = measure_ledger(tmp_path / "ledger", 150)
     assert {"first bill", "restore", "join"} <= costs.keys()

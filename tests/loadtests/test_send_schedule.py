@@ -7,6 +7,8 @@ import pytest
 from tallystick_loadtests import send_schedule
 from tallystick_loadtests.send_schedule import Pacer
 
+pytestmark = pytest.mark.thorough
+
 
 class Clock:
     """Replaces the module's `time` and `sleep`."""

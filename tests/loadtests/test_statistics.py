@@ -22,6 +22,8 @@ from tallystick_loadtests.swarm.report_statistics import request_stats
 from tallystick_node.storage.disk_space import RESERVE_FILE
 from tallystick_proto.transport import wire
 
+pytestmark = pytest.mark.thorough
+
 ENVELOPE_BYTES = 256 + 128
 OK_RESULT = bytes(16)
 REFUSED_RESULT = b"\1" + bytes(15)
@@ -154,7 +156,7 @@ def test_unprepared_load_directory_is_rejected(tmp_path: Path) -> None:
         LoadDirectory.open(tmp_path)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_rate_sweep_is_plotted_as_png(tmp_path: Path) -> None:
     latency_ms = {"p50": 62.0, "p99": 290.0, "p99_9": 300.0, "max": 310.0}
     points = [

@@ -8,6 +8,8 @@ import pytest
 from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.swarm import client
 
+pytestmark = pytest.mark.thorough
+
 OLD = TargetCluster(("127.0.0.1:1",), b"", b"")
 
 

@@ -37,7 +37,7 @@ def run(level: str, form: str) -> list[str]:
     return done.stderr.splitlines()
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_json_log_has_one_object_per_line_with_node_id() -> None:
     first, second = (json.loads(line) for line in run("info", "json"))
     assert (first["event"], first["port"], first["node"]) == ("peer port open", 7, 3)
@@ -45,7 +45,7 @@ def test_json_log_has_one_object_per_line_with_node_id() -> None:
     assert second["timestamp"].endswith("Z")
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_json_log_includes_traceback_in_event(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules[__name__], "CODE", CODE + FAILURE)
     last = json.loads(run("error", "json")[-1])
@@ -53,8 +53,8 @@ def test_json_log_includes_traceback_in_event(monkeypatch: pytest.MonkeyPatch) -
     assert last["exception"].endswith("ZeroDivisionError: division by zero")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("form", ["json", "console"])
-@pytest.mark.thorough
 def test_events_below_log_level_are_dropped(form: str) -> None:
     (line,) = run("error", form)
     assert "bad_block" in line
@@ -77,7 +77,7 @@ def test_repeated_frame_rejection_is_logged_once(
     ]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_console_format_escapes_control_characters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules[__name__], "CODE", CODE + 'early.error("x", why="\\u202e")')
     assert "\\u202e" in run("error", "console")[-1]

@@ -17,6 +17,8 @@ from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import initialise
 from tallystick_node.process_setup import launch_environment
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest_asyncio.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
@@ -38,7 +40,6 @@ async def run(node: Node, seconds: float = 60) -> subprocess.CompletedProcess[st
     )
 
 
-@pytest.mark.thorough
 async def test_reinitialised_node_with_old_id_exits(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
@@ -56,16 +57,7 @@ async def test_reinitialised_node_with_old_id_exits(cluster: Cluster) -> None:
     await cluster.commit(1)
 
 
-@pytest.mark.parametrize(
-    "gone",
-    [
-        "db",
-        *(
-            pytest.param(each, marks=pytest.mark.thorough)
-            for each in ("db/rocks", "db/SYNCED", "INCARNATION", "genesis.bin")
-        ),
-    ],
-)
+@pytest.mark.parametrize("gone", ["db", "db/rocks", "db/SYNCED", "INCARNATION", "genesis.bin"])
 async def test_an_emptied_directory_does_not_start(cluster: Cluster, gone: str) -> None:
     node = cluster.nodes[1]
     write_settings(node)
@@ -76,7 +68,6 @@ async def test_an_emptied_directory_does_not_start(cluster: Cluster, gone: str) 
     assert "missing" in done.stderr or "no store" in done.stderr
 
 
-@pytest.mark.thorough
 async def test_config_missing_a_member_prevents_startup(cluster: Cluster) -> None:
     """Any node may become leader, and clients must then be told its address."""
     node = cluster.nodes[1]
@@ -93,8 +84,8 @@ async def test_config_missing_a_member_prevents_startup(cluster: Cluster) -> Non
     "setting",
     [
         "listen_client",
-        pytest.param("listen_peer", marks=pytest.mark.thorough),
-        pytest.param("listen_metrics", marks=pytest.mark.thorough),
+        "listen_peer",
+        "listen_metrics",
     ],
 )
 async def test_port_in_use_error_names_address_and_setting(cluster: Cluster, setting: str) -> None:
@@ -114,7 +105,6 @@ async def test_port_in_use_error_names_address_and_setting(cluster: Cluster, set
     assert "change it in node.toml" in done.stderr.splitlines()[-1]
 
 
-@pytest.mark.thorough
 async def test_a_locked_store_is_a_temporary_failure(cluster: Cluster) -> None:
     node = cluster.nodes[1]
     write_settings(node)

@@ -49,6 +49,7 @@ def test_the_relayer_has_the_metrics_of_its_alerts_and_counts_from_zero(
     assert set(re.findall(r"tallystick_bridge_\w+", rules)) <= {name for name, *_ in before}
 
 
+@pytest.mark.extended
 @pytest.mark.operations
 def test_alerts_fire_when_they_should(repository_root: Path) -> None:
     command = ["promtool", "test", "rules", "deploy/prometheus/alerts_test.yml"]

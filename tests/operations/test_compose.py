@@ -18,7 +18,7 @@ from tests.manual import section
 from tests.operations.compose import Compose
 from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, run
 
-pytestmark = pytest.mark.operations
+pytestmark = [pytest.mark.operations, pytest.mark.extended]
 
 ADMIN_TOKEN = "t" * 32
 VARIABLES = {

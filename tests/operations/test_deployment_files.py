@@ -14,7 +14,7 @@ from tests.operations.network import program, run
 
 from tallystick_gateway import Settings, limits
 
-pytestmark = pytest.mark.operations
+pytestmark = [pytest.mark.operations, pytest.mark.extended]
 
 
 @pytest.mark.parametrize("service", ["gateway", "bridge", "shop"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.operations
+pytestmark = [pytest.mark.operations, pytest.mark.extended]
 
 
 def test_a_payout_on_lossy_links_disturbs_neither_leader_nor_gateway(tmp_path):

@@ -31,7 +31,7 @@ from tallystick_gateway import demo_model
 from tallystick_loadtests.gateway import first_token_s, running_gateway, set_up
 from tallystick_node.clients.health import LAST_BACKUP_FILE
 
-pytestmark = [pytest.mark.operations, pytest.mark.cluster]
+pytestmark = [pytest.mark.operations, pytest.mark.cluster, pytest.mark.extended]
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 DISK_MIB = 256

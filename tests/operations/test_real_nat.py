@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 from tallystick.profile import write_profile
 from tallystick_cli import app
 
-pytestmark = pytest.mark.operations
+pytestmark = [pytest.mark.operations, pytest.mark.extended]
 
 HOSTS = ("one", "two", "three")
 IS_LEADER = "\ntallystick_is_leader 1"

@@ -41,7 +41,7 @@ from tallystick_node.object_store.storage import StorageError
 from tallystick_proto.transport.s3 import UPLOAD_PART_BYTES
 
 # ruff: noqa: F811 - fixtures
-pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server")]
+pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server"), pytest.mark.extended]
 
 
 @pytest.fixture

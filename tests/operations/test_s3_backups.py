@@ -36,7 +36,7 @@ from tallystick_node.object_store.storage import StorageError
 
 __all__ = ["server", "url"]  # fixtures
 
-pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server")]
+pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server"), pytest.mark.extended]
 
 
 @pytest.fixture

@@ -12,7 +12,12 @@ from tests.operations.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client, s
 
 __all__ = ["nodes", "run", "server"]  # fixtures
 
-pytestmark = [pytest.mark.operations, pytest.mark.cluster, pytest.mark.usefixtures("server")]
+pytestmark = [
+    pytest.mark.operations,
+    pytest.mark.cluster,
+    pytest.mark.usefixtures("server"),
+    pytest.mark.extended,
+]
 
 _QUERY = "import chdb, sys; print(chdb.query(sys.argv[1], 'CSV'), end='')"
 

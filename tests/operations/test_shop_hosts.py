@@ -17,7 +17,7 @@ from tests.operations.s3_server import BUCKET, s3_server
 
 from tallystick_node.consensus.stale_replica import may_vote_again
 
-pytestmark = pytest.mark.operations
+pytestmark = [pytest.mark.operations, pytest.mark.extended]
 
 
 def publish(network, url):

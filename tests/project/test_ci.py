@@ -9,8 +9,11 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from tests import extended
+from tests import tiers
 
+pytestmark = pytest.mark.thorough
+
+ONLY_EXTENDED = ("operations",)
 PASSING = "import pytest\ndef test_a() -> None: pass\n"
 SKIPPING = PASSING + "@pytest.mark.skip\ndef test_b() -> None: pass\n"
 SUITES = {"passes": (PASSING, True), "skips": (SKIPPING, False), "is empty": ("x = 1\n", False)}
@@ -52,7 +55,7 @@ def test_merge_check_runs_the_suites_excluded_from_make_test(repository_root):
     settings = tomllib.loads((repository_root / "pyproject.toml").read_text())
     options = settings["tool"]["pytest"]["ini_options"]
     (expression,) = [each for each in options["addopts"] if each.startswith("-m=")]
-    assert re.fullmatch(r"-m=not \w+( and not \w+)*", expression)
+    assert expression == f"-m={tiers.QUICK}"
     left_out = set(re.findall(r"not (\w+)", expression))
     assert left_out <= {marker.partition(":")[0] for marker in options["markers"]}
     script = (repository_root / ".ci/run").read_text()
@@ -62,7 +65,7 @@ def test_merge_check_runs_the_suites_excluded_from_make_test(repository_root):
     assert {"test", "test-thorough", "test-core", "lint-python", "lint-rust", "demo"} <= targets
     called = [recipes.get(target, "") for target in targets]
     selected = re.findall(r"pytest.* -m (\w+)", "\n".join([script, *called]))
-    assert left_out <= set(selected)
+    assert left_out - {"extended", *ONLY_EXTENDED} <= set(selected)
 
 
 def test_the_summary_names_steps_and_the_slowest_tests(repository_root, tmp_path):
@@ -98,7 +101,7 @@ def run_ci(repository_root, tmp_path, recipe: str, bash_startup: str = ""):
     startup.write_text(bash_startup)
     return subprocess.run(
         [tmp_path / ".ci/run", "--no-install"],
-        env={"PATH": os.environ["PATH"], "EXTERNAL_DATA": "missing", "BASH_ENV": startup},
+        env={"PATH": os.environ["PATH"], "BASH_ENV": startup},
         check=False,
         capture_output=True,
         text=True,
@@ -121,21 +124,20 @@ printf() {
 """
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_the_merge_check_survives_reused_process_ids(repository_root, tmp_path):
     done = run_ci(repository_root, tmp_path, "true", FORGET_ENDED_JOBS)
     assert done.returncode == 0, done.stderr
     assert "passed  make test-upgrade" in done.stdout
 
 
-@pytest.mark.thorough
 def test_the_merge_check_fails_if_background_steps_are_killed(repository_root, tmp_path):
     done = run_ci(repository_root, tmp_path, "true", KILL_BACKGROUND_STEPS)
     assert done.returncode == 1
     assert "FAILED  computing (ended early)" in done.stdout
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("failing", ["", "docs", "test-core"])
 def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tmp_path, failing):
     done = run_ci(repository_root, tmp_path, f"test $@ != '{failing}'")
@@ -143,8 +145,7 @@ def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tm
     assert re.findall(r"FAILED  make (.*)", done.stdout) == failing.split()
     assert "passed  make test-upgrade" in done.stdout
     assert "passed  make test-stored" in done.stdout
-    assert "LEFT OUT  make test-external" in done.stdout
-    assert "all checks passed" not in done.stdout
+    assert ("all checks passed" in done.stdout) is (not failing)
 
 
 def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:
@@ -160,37 +161,9 @@ def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:
     assert found == []
 
 
-@pytest.mark.parametrize("entry", extended.ENTRIES)
-def test_each_extended_test_exists_in_a_suite_that_runs_it(repository_root, entry):
-    name, _, test = entry.partition("::")
-    path = repository_root / "tests" / name
-    text = "".join(each.read_text() for each in (path.glob("*.py") if path.is_dir() else [path]))
-    assert f"def {re.split(r'[*[]', test)[0]}" in text
-    makefile = (repository_root / "Makefile").read_text()
-    recipes = re.findall(r"\n(?:test-extended|small-suites):.*\n((?:\t.*\n)+)", makefile)
-    suites = re.findall(r"test-(\w+)", "".join(recipes))
-    assert any(f"mark.{suite}" in text for suite in suites)
-
-
-def test_ci_keeps_the_small_instances():
-    test = "tests/project/test_install.py::test_the_demo_runs"
-    assert extended.set_of(f"{test}[wheel]") == "ci"
-    assert extended.set_of(f"{test}[git]") == "extended"
-
-
-@pytest.mark.parametrize(
-    "folder",
-    [
-        "ageing",
-        "apps/bridge",
-        "apps/console",
-        "apps/gateway",
-        "faults",
-        "hostile",
-        "node",
-        "released",
-    ],
-)
-def test_ci_has_every_module_about_money_access_and_compatibility(repository_root, folder):
-    assert (repository_root / "tests" / folder).is_dir()
-    assert all("::" in entry for entry in extended.ENTRIES if entry.startswith(folder))
+@pytest.mark.parametrize("suite", ONLY_EXTENDED)
+def test_a_suite_that_ci_leaves_out_is_marked_extended(repository_root, suite):
+    sources = {x: x.read_text() for x in (repository_root / "tests").rglob("test_*.py")}
+    modules = [path for path, source in sources.items() if f"mark.{suite}" in source]
+    assert modules
+    assert [path for path in modules if "mark.extended" not in sources[path]] == []

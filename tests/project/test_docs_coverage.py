@@ -19,6 +19,8 @@ from tallystick_loadtests.swarm.__main__ import app as swarm_app
 from tallystick_loadtests.swarm.report_statistics import RequestStatistics, SwarmReport
 from tallystick_node.consensus.actions import AlarmKind
 
+pytestmark = pytest.mark.thorough
+
 
 def _quoted(page: Path) -> set[str]:
     """Returns all words within backticks."""

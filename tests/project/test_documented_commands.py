@@ -13,6 +13,8 @@ from tallystick import AsyncClient, Signer, SigningKey
 from tallystick_cli.command_table import entries, load
 from tallystick_cluster.commands.cluster import FIRST_PAYMENT
 
+pytestmark = pytest.mark.thorough
+
 PAGES = ("README.md", "CHANGELOG.md", "docs/*.md", "docs/[gor]*/*.md", "docs/internals/*.md")
 FENCE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
 SPAN = re.compile(r"`([^`\n]+)`")

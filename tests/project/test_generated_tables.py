@@ -6,6 +6,8 @@ from types import ModuleType
 import pytest
 from tests.project.scripts import load
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def generator(repository_root: Path) -> ModuleType:

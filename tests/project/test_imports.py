@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.thorough
+
 PACKAGES = (
     "ledger",
     "client",
@@ -53,7 +55,6 @@ def graph_of(files: dict[str, Path]) -> dict[str, set[str]]:
     return graph
 
 
-@pytest.mark.thorough
 def test_modules_have_no_import_cycles(repository_root):
     files = {}
     for package in PACKAGES:

@@ -120,7 +120,14 @@ def python_for_servers(newest: Place, wheel: Path) -> str:
 
 
 @pytest.fixture(
-    scope="module", params=["wheel", "unpinned-oldest", "unpinned-newest", "git", "sdist"]
+    scope="module",
+    params=[
+        "wheel",
+        *(
+            pytest.param(each, marks=pytest.mark.extended)
+            for each in ("unpinned-oldest", "unpinned-newest", "git", "sdist")
+        ),
+    ],
 )
 def place(
     request: pytest.FixtureRequest,
@@ -207,6 +214,7 @@ def test_the_example_of_the_readme_runs(place: Place, repository_root: Path) -> 
     run_readme_example(place, repository_root)
 
 
+@pytest.mark.extended
 def test_the_unpinned_sdk_pays_on_the_newest_python(
     newest: Place, wheel: Path, repository_root: Path
 ) -> None:
@@ -237,6 +245,7 @@ def test_the_tokenizers_extra_counts_tokens(place: Place) -> None:
             place.run("python", "-c", COUNT_TOKENS)
 
 
+@pytest.mark.extended
 def test_the_released_sdk_wheel_pays_without_a_compiler(
     repository_root: Path, tmp_path: Path, release: Path
 ) -> None:

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.thorough
+
 KERNEL = "core/src/kernel"
 # Each imports only from those before it.
 FOLDERS = ("rows", "state", "codec", "rules", "read")

@@ -27,7 +27,12 @@ from tallystick_gateway import Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.maintenance import back_up
 
-pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
+pytestmark = [
+    pytest.mark.install,
+    pytest.mark.cluster,
+    pytest.mark.timeout(1200),
+    pytest.mark.extended,
+]
 
 BUDGET = 2_500_000  # 0.0025 USD
 INPUT, OUTPUT = 1_000, 2_000  # per token

@@ -43,7 +43,7 @@ DATA_SUFFIXES = (".csv.gz", ".json", ".json.gz")
 EXTENSION = "tallystick_core/_core.abi3.so"
 CRATE_LICENSES = "tallystick_core/LICENSES-crates.txt"
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 Build = Callable[..., subprocess.CompletedProcess[str]]
 

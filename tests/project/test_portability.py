@@ -14,6 +14,8 @@ from tallystick_cluster.layout import create_cluster
 from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import NodeIdentity
 
+pytestmark = pytest.mark.thorough
+
 AS_ON_WINDOWS = Path(__file__).with_name("as_on_windows.py").read_text()
 USE_THE_SDK = """
 import pathlib, pkgutil, tallystick, tallystick_cli
@@ -48,12 +50,10 @@ for line in sys.argv[1:]:
 """
 
 
-@pytest.mark.thorough
 def test_the_sdk_imports_locks_and_reads_keys_without_unix_functions(tmp_path):
     subprocess.run([sys.executable, "-c", AS_ON_WINDOWS + USE_THE_SDK], cwd=tmp_path, check=True)
 
 
-@pytest.mark.thorough
 @pytest.mark.cluster
 def test_the_sdks_commands_pay_without_unix_functions(tmp_path):
     lines = (
@@ -95,7 +95,7 @@ pathlib.Path.stat, pathlib.Path.open = map(hiding_proc, (pathlib.Path.stat, path
 """
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.cluster
 def test_the_demo_runs_without_the_calls_that_only_linux_has(tmp_path):
     (tmp_path / "sitecustomize.py").write_text(AS_ON_MACOS)

@@ -13,6 +13,8 @@ from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH
 from tallystick_gateway.error_codes import ADMIN_ERRORS, CALL_ERRORS
 from tallystick_gateway.errors import CreditPending
 
+pytestmark = pytest.mark.thorough
+
 # The functions that build an HTTP error, with the position of the code, and any fixed status.
 BUILDERS = {
     "ApiError": (1, None),
@@ -98,7 +100,6 @@ def _raised(source):
                     yield from ((first.value, code) for code in _codes(second))
 
 
-@pytest.mark.thorough
 def test_gateway_describes_exactly_the_errors_that_it_raises(repository_root):
     package = repository_root / "apps/gateway/tallystick_gateway"
     paths = [path for path in package.rglob("*.py") if path.name != "error_codes.py"]

@@ -46,6 +46,7 @@ def test_stream_without_usage_option_is_charged_exactly(shop, llama, api):
     buy(shop, llama, api, body)
 
 
+@pytest.mark.extended
 @streamed_or_not
 @pytest.mark.parametrize("api", calls.CONVERSATION_APIS)
 def test_tool_call_is_charged_exactly(shop, llama, api, stream):
@@ -54,6 +55,7 @@ def test_tool_call_is_charged_exactly(shop, llama, api, stream):
     assert json.loads(calls.output_text(events)) == calls.CITY
 
 
+@pytest.mark.extended
 @streamed_or_not
 @pytest.mark.parametrize("api", [CHAT, COMPLETIONS])
 def test_two_choices_are_both_charged(shop, llama, api, stream):
@@ -63,6 +65,7 @@ def test_two_choices_are_both_charged(shop, llama, api, stream):
     assert usage.output == 10
 
 
+@pytest.mark.extended
 @streamed_or_not
 def test_two_choices_ending_before_the_cap_are_charged_exactly(shop, llama, stream):
     """Their lengths cannot be inferred from the cap, from each other or from the chunks."""
@@ -72,6 +75,7 @@ def test_two_choices_ending_before_the_cap_are_charged_exactly(shop, llama, stre
     assert find(events, "finish_reason") == ["stop", "stop"]
 
 
+@pytest.mark.extended
 @streamed_or_not
 def test_two_prompts_in_one_request_are_both_charged(shop, llama, stream):
     body = calls.text_request(COMPLETIONS, [COUNTING, "Once upon"], 3, stream=stream)
@@ -98,6 +102,7 @@ def stop(shop, llama, api, body, event_count):
             wait_for(llama.has_new_task, "the model to start")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("api", APIS)
 def test_a_cached_call_that_is_stopped_at_any_point_costs_no_more_than_the_whole(shop, llama, api):
     text = "We count sheep. " * 40 + COUNTING
@@ -110,6 +115,7 @@ def test_a_cached_call_that_is_stopped_at_any_point_costs_no_more_than_the_whole
         llama.take_tasks()
 
 
+@pytest.mark.extended
 @streamed_or_not
 @pytest.mark.parametrize("api", APIS)
 def test_cancelled_call_costs_at_most_prompt_plus_generated_tokens(shop, llama, api, stream):
@@ -131,6 +137,7 @@ def test_cancelled_call_costs_at_most_prompt_plus_generated_tokens(shop, llama, 
     assert 0 < charge <= cost_nano(Usage(prompt, 0, generated)), (prompt, generated)
 
 
+@pytest.mark.extended
 @streamed_or_not
 @pytest.mark.parametrize("api", APIS)
 def test_a_prompt_that_is_too_long_is_refused_and_free(shop, api, stream):

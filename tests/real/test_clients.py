@@ -94,6 +94,7 @@ def test_anthropic_conversation_is_charged_exactly(shop, llama, transport):
     check_conversation(shop, llama, replies)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("transport", ["json", "stream"])
 @pytest.mark.parametrize("api", ["chat", "responses", "messages"])
 def test_langchain_conversation_is_charged_exactly(shop, llama, api, transport):
@@ -101,6 +102,7 @@ def test_langchain_conversation_is_charged_exactly(shop, llama, api, transport):
     check_conversation(shop, llama, replies_of(result))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("transport", ["json", "stream"])
 @pytest.mark.parametrize("api", ["chat", "messages"])
 def test_vercel_conversation_is_charged_exactly(shop, llama, api, transport):
@@ -108,6 +110,7 @@ def test_vercel_conversation_is_charged_exactly(shop, llama, api, transport):
     check_conversation(shop, llama, replies_of(result))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("transport", ["json", "stream"])
 def test_vercel_responses_conversation_works_with_store_false(shop, fake_vllm, transport):
     """This needs the fake: the SDK rejects llama-server's events, which lack required fields."""
@@ -120,6 +123,7 @@ def test_vercel_responses_conversation_works_with_store_false(shop, fake_vllm, t
     assert shop.take_charge() == cost_nano(Usage(prompt, 0, fake_vllm.sent))
 
 
+@pytest.mark.extended
 def test_vercel_responses_error_advises_store_false(shop, llama):
     """By default its second turn refers to a stored item, which llama-server refuses, too."""
     result = run_client("vercel", shop.url, shop.api_key, "brief", "responses", "json")

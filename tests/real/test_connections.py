@@ -6,7 +6,7 @@ from tallystick_gateway import Route
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.upstreams.client import Attempt, Upstreams
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 
 
 async def test_the_connection_of_a_stream_is_not_reused(llama):

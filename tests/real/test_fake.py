@@ -9,7 +9,7 @@ from tests.real import calls
 from tests.real.calls import APIS, CHAT, COMPLETIONS, COUNTING, MESSAGES, documents, find
 from tests.real.llama import CONTEXT_TOKENS, total_usage
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 streamed_or_not = pytest.mark.parametrize("stream", [False, True], ids=["json", "stream"])
 
 

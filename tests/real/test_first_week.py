@@ -16,7 +16,7 @@ from tests.real.llama import wait_for
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway.limits import REFUSAL_CACHE_S
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.real, pytest.mark.timeout(900), pytest.mark.extended]
 OIDC = """
 [console.oidc]
 issuer = "{issuer}"

@@ -9,7 +9,7 @@ from tests.apps.gateway.http.admin_shop import TOKEN, home, place, shop  # noqa:
 
 from tallystick_gateway import Restrictions
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 _PROGRAM = """
 import sys
 from shop import AuthenticatedClient

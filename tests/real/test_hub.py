@@ -28,7 +28,7 @@ from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.status import read_recounts
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 
 
 def key_of(provider):

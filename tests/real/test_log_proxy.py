@@ -12,7 +12,7 @@ from tests.real.llama import total_usage
 
 from tallystick.statements._request_log import read_request_log
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 
 
 def test_the_log_has_the_servers_counts(llama, tmp_path):

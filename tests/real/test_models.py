@@ -18,7 +18,7 @@ from tests.real.llama import wait_for
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.web.text import translations
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.real, pytest.mark.timeout(900), pytest.mark.extended]
 SCREENSHOTS = os.environ.get("SCREENSHOTS")
 LANGUAGE = "zh-CN" if SCREENSHOTS and os.environ.get("LANGUAGE") == "zh-CN" else "en"
 _ = translations(LANGUAGE).gettext

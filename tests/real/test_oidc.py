@@ -5,7 +5,7 @@ from tests.apps.console.conftest import shop  # noqa: F401 - a fixture
 from tests.apps.console.replicas import URL, browser, replicas
 from tests.real import identity_provider as idp
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 USERS = idp.user("sue", "admins") | idp.user("lee", "leads") | idp.user("ann", "research")
 USERS |= idp.user("eve", "research", is_verified=False) | idp.user("nobody")
 

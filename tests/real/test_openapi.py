@@ -9,7 +9,7 @@ from tests.apps.gateway.http.admin_shop import TOKEN, fill_float, home, place, s
 from tallystick_gateway import limits
 
 # ruff: noqa: F811 - fixtures
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.extended]
 _CHECKS = "not_a_server_error,content_type_conformance,response_schema_conformance"
 # Without these, nearly all requests would be refused for an unknown name or a bad amount.
 _CONFIG = """

@@ -27,7 +27,7 @@ from tallystick_node.peers.identity import CERTIFICATE_FILE, KEY_FILE
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.real, pytest.mark.timeout(900), pytest.mark.extended]
 
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = (ROOT / "docs/reference/grpc.md").read_text()

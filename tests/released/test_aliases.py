@@ -12,6 +12,8 @@ from tests.released.programs import package_folders
 from tallystick_ledger import _ALIASES
 from tallystick_ledger._aliases import AliasFinder
 
+pytestmark = pytest.mark.thorough
+
 TABLE = """
 shop.oldest shop.old.till  # moved twice
 shop.old shop.new
@@ -61,7 +63,6 @@ def test_no_alias_hides_a_module(repository_root):
 
 
 @pytest.mark.parametrize("package", sorted({old.split(".")[0] for old in _ALIASES.modules}))
-@pytest.mark.thorough
 def test_importing_a_package_installs_the_aliases(package):
     program = f"import sys, {package}; sys.exit('tallystick_ledger._aliases' not in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -18,7 +18,12 @@ from tallystick_gateway.customers.repair import Repairs
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import audit_log, members
 
-pytestmark = [pytest.mark.install, pytest.mark.asyncio, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.install,
+    pytest.mark.asyncio,
+    pytest.mark.timeout(600),
+    pytest.mark.extended,
+]
 
 
 @pytest.fixture(autouse=True)

@@ -10,7 +10,7 @@ from tests.released.programs import RELEASES, TODAY, python_sources
 
 from tallystick.profile import load_profile
 
-pytestmark = pytest.mark.install
+pytestmark = [pytest.mark.install, pytest.mark.extended]
 
 
 def test_released_requests_and_bundles_install(tmp_path, monkeypatch):

@@ -33,7 +33,12 @@ from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.engine import DatabaseEngine
 from tallystick_gateway.store.upgrade import upgrade
 
-pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.install,
+    pytest.mark.cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.extended,
+]
 
 
 def program_of(release):

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 SHOWN_IN_REPORTS = ("name", "account", "tag", "parent", "label", "member", "made_at", "revoked_at")
 
 
-@pytest.mark.parametrize("customer_count", [30, 120])
+@pytest.mark.parametrize("customer_count", [30, pytest.param(120, marks=pytest.mark.extended)])
 def test_no_key_gains_or_loses_anything(tmp_path, customer_count):
     script = Path(__file__).with_name("key_histories.py")
     environment = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.5.0"])}

@@ -3,6 +3,8 @@
 import pytest
 from tests.released import own_tests, programs
 
+pytestmark = pytest.mark.thorough
+
 MODULE = """
 from tallystick import Client, transport
 from tallystick_gateway.store.database import Database as Db

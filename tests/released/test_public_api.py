@@ -7,6 +7,8 @@ from tests.released import interfaces, python_api, scope, snapshot
 
 from tallystick_ledger import _ALIASES
 
+pytestmark = pytest.mark.thorough
+
 CALL = "async (self, amount, *, final=False)"
 
 
@@ -57,7 +59,6 @@ def test_every_declared_module_exists_at_that_path():
     assert not [x for x in scope.DECLARED if _ALIASES.resolve(x) != x or not find_spec(x)]
 
 
-@pytest.mark.thorough
 def test_a_module_that_is_not_declared_stays_out_of_the_next_snapshot(monkeypatch):
     key = "python tallystick.statements.commission:"
     assert any(each.startswith(key) for each, _ in python_api.entries())

@@ -7,6 +7,8 @@ import pytest
 from tests.released import results
 from tests.released.programs import RELEASES
 
+pytestmark = pytest.mark.thorough
+
 VERSIONS = sorted(each.stem for each in results.RECORDINGS.glob("*.json"))
 # 0.4.0 appended a random ID to a meter that two providers had registered. 0.5.0 adds them up, and
 # both spellings together would count each token twice.
@@ -22,7 +24,6 @@ def test_each_step_is_recorded_once(version):
     assert [*results.read_recording(version)] == [x.text for x in results.read_script(version)]
 
 
-@pytest.mark.thorough
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
 async def test_all_recorded_results_still_hold():

@@ -14,7 +14,12 @@ from tests.released.programs import build_release
 
 from tallystick.keys.keyfile import KeyFile, write_key_file
 
-pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
+pytestmark = [
+    pytest.mark.install,
+    pytest.mark.cluster,
+    pytest.mark.timeout(1200),
+    pytest.mark.extended,
+]
 
 # Runs as the successor, whose issuance account has changed its owner.
 SUCCESSOR = """

@@ -87,7 +87,6 @@ async def test_spellings_that_collide_are_invalid_arguments(payers):
 
 
 @simulated
-@pytest.mark.thorough
 async def test_a_hold_is_replayed_as_it_is_now_until_it_ends(payers):
     simulation = payers.simulation
     reserve = partial(
@@ -126,7 +125,6 @@ async def test_a_channel_is_replayed_only_with_its_voucher_key(payers):
 
 
 @simulated
-@pytest.mark.thorough
 async def test_only_the_principal_and_auditors_find_a_record(payers):
     find, key = payers.client.payments.find, UUID(int=5)
     await raised(ts.InsufficientFunds, payers.keyed["transfer"](FUNDS, idempotency_key=key))
@@ -144,7 +142,6 @@ async def test_only_the_principal_and_auditors_find_a_record(payers):
 
 
 @simulated
-@pytest.mark.thorough
 async def test_one_node_cannot_decide_a_lookup(payers):
     pay, ask = partial(payers.keyed["transfer"], 5, idempotency_key="a"), KeyFinder._ask
     receipt, nodes = await pay(), payers.client.endpoints

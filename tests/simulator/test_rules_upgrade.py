@@ -9,8 +9,9 @@ from tests.simulator.simulation import Simulation
 import tallystick as ts
 from tallystick_ledger.records import Upgrade
 
+pytestmark = pytest.mark.thorough
+
 SPARE = ts.SigningKey(b"s" * 32)
-THOROUGH = [pytest.param(*x, marks=pytest.mark.thorough) for x in ((2, 0), (3, 300))]
 
 
 def ends_with_version(version):
@@ -25,7 +26,7 @@ def ends_with_version(version):
                 status = node.running.kernel.status()
                 assert (status.log_version, status.rules_version) == (version, version)
 
-        @pytest.mark.parametrize(("seed", "rtt_ms"), [(1, 0), *THOROUGH])
+        @pytest.mark.parametrize(("seed", "rtt_ms"), [(1, 0), (2, 0), (3, 300)])
         def run(seed, rtt_ms):
             founded = found(3, 0, 3)
             Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms).run(scene)

@@ -11,11 +11,13 @@ from tests.simulator.scenes import disks, distance, elections, preferences, read
 from tests.simulator.simulation import Scene
 from tests.simulator.trouble import Trouble, profile_of
 
+pytestmark = pytest.mark.thorough
+
 
 def _marks(scene: Scene | None, turn: int) -> list[pytest.MarkDecorator]:
     is_long = scene is not None and scene.__module__ == stored_epochs.__name__
-    is_quick = scene is stored_epochs.an_installed_node_leads if is_long else not turn
-    return [] if is_quick else [pytest.mark.thorough]
+    is_in_ci = scene is stored_epochs.an_installed_node_leads if is_long else not turn
+    return [] if is_in_ci else [pytest.mark.extended]
 
 
 def look_for(fault: Fault) -> None:
@@ -26,13 +28,7 @@ def look_for(fault: Fault) -> None:
         play(Trouble(profile_of(seed)), seed)
 
 
-@pytest.mark.parametrize(
-    "scene",
-    [
-        pytest.param(scene, id=scene.__name__, marks=_marks(scene, number % 4))
-        for number, scene in enumerate(SCENES)
-    ],
-)
+@pytest.mark.parametrize("scene", SCENES, ids=lambda scene: scene.__name__)
 def test_scripted_scenario_keeps_invariants(scene: Scene) -> None:
     play(scene)
 
@@ -50,7 +46,7 @@ def test_scripted_scenario_succeeds_at_300_ms(scene: Scene) -> None:
     play(scene, rtt_ms=300)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("rtt_ms", [30, 150])
 @pytest.mark.parametrize("module", [distance, elections, preferences, reads])
 def test_scripted_scenarios_succeed_at_shorter_distances(module, rtt_ms: int) -> None:
@@ -59,7 +55,7 @@ def test_scripted_scenarios_succeed_at_shorter_distances(module, rtt_ms: int) ->
             play(scene, rtt_ms=rtt_ms)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("module", [disks, elections, preferences, reads])
 def test_scripted_scenarios_succeed_on_thin_links(module) -> None:
     for scene in SCENES:
@@ -77,7 +73,7 @@ def test_a_stale_read_is_found_at_each_distance(rtt_ms: int, monkeypatch) -> Non
 
 @pytest.mark.parametrize(
     "fault",
-    [  # These test the scenes. One in eight runs by default, to show that the checks work.
+    [  # These test the scenes. One in eight runs in CI, to show that the checks work.
         pytest.param(fault, id=fault.name, marks=_marks(fault.scene, number % 8))
         for number, fault in enumerate(FAULTS)
     ],

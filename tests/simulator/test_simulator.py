@@ -8,6 +8,8 @@ from tests.simulator.scenes.recoveries import a_disk_is_lost_in_trouble
 from tests.simulator.simulation import Simulation
 from tests.simulator.trouble import PROFILES, Trouble, profile_of
 
+pytestmark = pytest.mark.thorough
+
 
 def play(
     seed: int,
@@ -37,17 +39,24 @@ def test_ledger_survives_random_faults(seed: int) -> None:
     assert play(seed, seconds=5.0).seen["Receipt"]
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("rtt_ms", [30, 150, 300])
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize(
+    "rtt_ms",
+    [
+        pytest.param(30, marks=pytest.mark.extended),
+        pytest.param(150, marks=pytest.mark.extended),
+        300,
+    ],
+)
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.extended)])
 def test_distant_ledger_survives_random_faults(nodes: int, rtt_ms: int) -> None:
     runs = [play(rtt_ms + each, nodes, 15.0, rtt_ms) for each in range(len(PROFILES))]
     assert all(each.seen["Receipt"] for each in runs)
     assert any(each.seen["reads"] for each in runs)
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize(("nodes", "rtt_ms"), [(3, 150), (5, 300)])
+@pytest.mark.parametrize(
+    ("nodes", "rtt_ms"), [(3, 150), pytest.param(5, 300, marks=pytest.mark.extended)]
+)
 def test_ledger_on_thin_links_survives_random_faults(nodes: int, rtt_ms: int) -> None:
     """The payments are small, so only links below the supported bandwidth build queues."""
     runs = [play(seed, nodes, 10.0, rtt_ms, mbit_per_s=0.2) for seed in range(len(PROFILES))]
@@ -62,17 +71,16 @@ def lose_power(seeds: range) -> None:
         assert simulation.seen["power cuts"] == CUTS
 
 
-@pytest.mark.thorough
 def test_ledger_survives_power_loss_during_membership_change() -> None:
     lose_power(range(1, 3))
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_ledger_survives_200_power_losses_during_membership_changes() -> None:
     lose_power(range(100, 140))
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(100, 130, 6))
 @pytest.mark.parametrize("nodes", [1, 3, 5])
 def test_ledger_survives_long_random_fault_runs(nodes: int, first: int) -> None:
@@ -81,7 +89,7 @@ def test_ledger_survives_long_random_fault_runs(nodes: int, first: int) -> None:
             play(seed, nodes, seconds=15.0, has_fast_paths=has_fast_paths)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_a_ledger_survives_lost_disks() -> None:
     founded = found(3)
     for seed in range(100, 120):

@@ -8,7 +8,7 @@ from tests.simulator.watchers import WatchedTrouble
 
 from tallystick_node.clients.changes_service import ChangesService
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 def play_seed(seed):

@@ -3,7 +3,7 @@
 import pytest
 from tests.apps.bridge.campaign import run_campaign
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900), pytest.mark.extended]
 
 
 def test_each_payment_is_paid_or_returned_exactly_once_under_faults(tmp_path):

@@ -33,6 +33,7 @@ def _stop(name: str) -> None:
 @pytest.mark.cluster
 @pytest.mark.thorough
 @pytest.mark.usefixtures("cluster_directory")
+@pytest.mark.unforked
 def test_two_region_walkthrough_runs_as_documented(run, page):
     blocks = FENCE.findall(page.replace("127.0.0.1:8090", *free_addresses(1)))
     Path("bridge.toml").write_text(*(text for kind, text in blocks if kind == "toml"))

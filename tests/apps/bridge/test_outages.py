@@ -38,8 +38,8 @@ async def test_an_unreachable_ledger_takes_only_its_own_receipt_slots():
         task.cancel()
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 @pytest.mark.parametrize("finds_keys", [True, False])
 async def test_a_payment_before_a_crash_is_found_by_key_or_history(scene, monkeypatch, finds_keys):
     if finds_keys:
@@ -66,8 +66,8 @@ def restore(side, backup):
     start_all(layout, 60)
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 async def test_a_running_relayer_continues_after_restores(scene, tmp_path):
     south, north = scene.south, scene.north
     reopened = [await scene.send(), await scene.send()]

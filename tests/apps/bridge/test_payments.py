@@ -45,6 +45,7 @@ async def offers(scene: Scene, agent: Relayer):
     return read_offers(text, scene.inbox.signer.public_key)
 
 
+@pytest.mark.thorough
 async def test_a_slow_ledger_has_offers_while_the_last_poll_is_recent(scene, monkeypatch):
     async with scene.agent() as agent:
         await until(lambda: offers(scene, agent))
@@ -291,6 +292,7 @@ async def test_return_markers_for_dust_holds_are_rate_limited(scene, monkeypatch
     assert await scene.north.balance(scene.pool, scene.company.spares[1]) == 3
 
 
+@pytest.mark.thorough
 async def test_stalled_relayers_late_transfer_is_rejected(scene):
     ledger = Ledger(scene.company.settings(), "north")
     async with ledger.client:

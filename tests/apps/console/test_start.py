@@ -13,6 +13,7 @@ from tallystick_gateway.settings import Console
 
 @pytest.mark.cluster
 @pytest.mark.thorough
+@pytest.mark.unforked
 def test_the_console_needs_no_address_book(tmp_path):
     async def visit():
         async with (

@@ -6,6 +6,8 @@ import pytest
 from tests.apps.gateway import fake_model
 from tests.apps.gateway.fake_model.modes import MODES
 
+pytestmark = pytest.mark.thorough
+
 HELLO = [{"role": "user", "content": "Hello to you"}]
 CALLS = (("weather", {"city": "Oslo"}), ("tide", {"port": "Cork"}))
 TEXT = "w0 w1 w2 w3 w4 "

@@ -14,6 +14,8 @@ from tests.apps.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick_gateway import Gateway, metrics
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def quoted(repository_root: Path) -> set[str]:

@@ -17,6 +17,8 @@ from tests.apps.gateway.logged_requests import BODIES, CHAT, HOLD, SECRET, count
 from tallystick.statements._request_log import read_request_log
 from tallystick_gateway import Gateway, log_proxy
 
+pytestmark = pytest.mark.thorough
+
 END_TOKENS = {"llama.cpp": 1, "vllm": 0}
 
 

@@ -59,6 +59,7 @@ def test_prices_unsupported_by_routes_are_rejected(tmp_path: Path, text: str, re
         read_prices(tmp_path / "prices", "USD")
 
 
+@pytest.mark.thorough
 async def test_demo_model_counts_words_and_respects_the_token_cap(place: Place) -> None:
     (address,) = free_addresses(1)
     route = {"upstream": f"http://{address}/v1", "running_usage": True}

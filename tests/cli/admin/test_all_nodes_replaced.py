@@ -20,7 +20,7 @@ from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_demo.node_store_checks import compare, read_holdings
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 NO_ANSWER = 5  # exit code of the command line
 

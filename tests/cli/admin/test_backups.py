@@ -96,6 +96,7 @@ def test_restore_with_all_node_logs_loses_no_records(
     assert all((each / REPLACED_FILE).exists() for each in ended)
 
 
+@pytest.mark.extended
 def test_trial_restore_does_not_disturb_an_idle_ledger(
     nodes: Nodes, run: Run, tmp_path: Path
 ) -> None:

@@ -25,7 +25,7 @@ from tallystick_node.peers.identity import NodeIdentity
 
 __all__ = ["home"]  # fixtures
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def test_a_backup_is_made_and_restored_after_all_founders_left(home: Path, tmp_path: Path) -> None:

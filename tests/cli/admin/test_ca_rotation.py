@@ -22,7 +22,7 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import CERTIFICATE_FILE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def run(nodes: Nodes, *arguments: object) -> dict[str, Any]:

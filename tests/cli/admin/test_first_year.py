@@ -23,7 +23,7 @@ from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.records import Scope
 from tallystick_loadtests.distance.network import Network
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(3_000)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3_000), pytest.mark.extended]
 
 GUIDE = "guides/first-year.md"
 

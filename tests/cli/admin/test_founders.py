@@ -16,7 +16,7 @@ from tests.manual import DOCS
 from tallystick import Client, ConnectionFailed
 from tallystick_loadtests.distance.network import Network
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 (PREFERENCE,) = re.findall("preferred_leader = .*", (DOCS / "operations/deploy.md").read_text())
 ROUND_TRIPS_MS = {(1, 2): 30, (1, 3): 150, (2, 3): 180}

@@ -15,7 +15,7 @@ from tallystick_cli.support.group import Group
 from tallystick_ledger.records import NodeRole
 from tallystick_ledger.state_rows import NodeRow
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture

@@ -39,8 +39,8 @@ def test_move_updates_the_listen_address_unless_its_port_is_mapped(
     assert _listen_address(listen, "old:7401", "new:7402") == expected
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_remote_operator_approves_a_move(changeable: Nodes, tmp_path: Path) -> None:
     nodes, home, host = changeable, changeable.layout.directory, new_host("localhost")
     directory, aside = nodes.directory(2), tmp_path / CLUSTER_FILE
@@ -83,8 +83,8 @@ def test_remote_operator_approves_a_move(changeable: Nodes, tmp_path: Path) -> N
     assert {"localhost", "lb.example.org"} <= {*pki.certificate_hosts(identity.certificate_pem)}
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_a_stopped_node_and_old_saved_keys_find_nodes_that_have_moved(changeable: Nodes) -> None:
     home, lost = changeable.layout.directory, changeable.directory(3)
     saved = shutil.copytree(back_up_keys(lost), home / "saved")
@@ -100,8 +100,8 @@ def test_a_stopped_node_and_old_saved_keys_find_nodes_that_have_moved(changeable
     assert run("node", "recover", lost, "--keep", saved)["nodes"] == 3
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_a_move_waits_for_all_operators(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node's own settings already have the address, which must not pass for a record."""
     monkeypatch.setattr("tallystick_admin.commands.move._RECORDED_WITHIN_S", 0.5)
@@ -127,8 +127,8 @@ def test_a_move_waits_for_all_operators(tmp_path: Path, monkeypatch: pytest.Monk
         stop_nodes(layout)
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_all_addresses_change_after_a_node_was_replaced(changeable: Nodes) -> None:
     home = changeable.layout.directory
     run("cluster", "add", "--dir", home)

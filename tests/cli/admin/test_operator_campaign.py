@@ -7,7 +7,7 @@ from tests.ageing.__main__ import run_with_clock
 from tests.campaign.operations import run_operations
 from tests.campaign.operator_actions import ACTIONS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.mark.timeout(1_200)

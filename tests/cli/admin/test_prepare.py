@@ -30,6 +30,8 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import NodeIdentity
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(autouse=True)
 def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +99,6 @@ def test_a_ledger_is_never_overwritten() -> None:
     assert files_in("ledger") == before
 
 
-@pytest.mark.thorough
 def test_a_bundle_is_installed_once_on_a_new_volume() -> None:
     (prepared,) = run("prepare ledger --host a")["nodes"]
     shutil.copy("ledger/node-1.zip", "copy.zip")
@@ -126,7 +127,6 @@ def test_a_damaged_or_foreign_bundle_writes_nothing() -> None:
     assert b"unwanted" not in files_in(".").values()
 
 
-@pytest.mark.thorough
 def test_a_founder_sends_and_receives_no_secrets() -> None:
     run("node request founder --raft-id 2")
     run("node request other --raft-id 2")
@@ -169,7 +169,6 @@ def test_prepare_says_whose_each_operator_key_is() -> None:
     assert f"{added}\n" in shown
 
 
-@pytest.mark.thorough
 def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
     own, other = (run(f"key new {each}.key")["public_key"] for each in ("own", "other"))
     run("node request node --raft-id 2 --operator own.key")
@@ -201,7 +200,6 @@ def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
     assert load_profile("node-profile").read_signer().public_key.hex() == own
 
 
-@pytest.mark.thorough
 def test_a_preparing_founder_gets_no_second_operator_key() -> None:
     own = run("key new own.key")["public_key"]
     run(f"node request node --raft-id 1 --operator {own}")
@@ -213,7 +211,6 @@ def test_a_preparing_founder_gets_no_second_operator_key() -> None:
     assert (profile, load_profile(profile).endpoints) == ("node/profile", ("a:7401",))
 
 
-@pytest.mark.thorough
 def test_an_unwritable_profile_only_causes_a_warning() -> None:
     run("node request node --raft-id 1")
     (node,) = run("prepare ledger --host a --request node/request.json")["nodes"]
@@ -232,7 +229,6 @@ def test_an_invalid_operator_key_is_refused() -> None:
         assert "is not a key request" in error_of("prepare ledger --host a --request bad.json")
 
 
-@pytest.mark.thorough
 def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     run("prepare ledger --host a")
 
@@ -257,7 +253,6 @@ def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatc
     assert "is a node's directory" in error_of("node save-keys node other")
 
 
-@pytest.mark.thorough
 def test_interrupted_installation_can_be_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     run(f"prepare ledger {THREE}")
     with monkeypatch.context() as patch:
@@ -280,7 +275,6 @@ def test_two_founders_cannot_share_a_key(name: str) -> None:
     assert ("is not a key request" if name == "certificate" else "that node 1 also uses") in error
 
 
-@pytest.mark.thorough
 def test_derived_ports_follow_a_move() -> None:
     run("prepare ledger --host a")
     run("node install ledger/node-1.zip node")
@@ -343,7 +337,6 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[Hosts]:
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_two_nodes_installed_again_cannot_outvote_the_third(hosts: Hosts) -> None:
     hosts.lose(1, 3)
     hosts.processes[2].terminate()
@@ -360,7 +353,6 @@ def test_two_nodes_installed_again_cannot_outvote_the_third(hosts: Hosts) -> Non
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_the_key_backups_recover_a_node_and_restore_the_ledger(hosts: Hosts) -> None:
     run("key add auditor --scope audit")
     run("backup backup -k auditor")

@@ -24,7 +24,7 @@ from tallystick_ledger.records import Quorum
 from tallystick_node.admin.join import JoinFile
 from tallystick_node.peers.identity import NodeIdentity
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 LOWER_QUORUM = Quorum(1).encode(b"n" * Quorum(1).nonce_bytes)
 

@@ -20,7 +20,7 @@ from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def _run(*arguments: object) -> Result:

@@ -20,7 +20,7 @@ from tallystick_node.admin.previous_keys import FORMER_FILE
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def test_leader_rotates_keys_while_another_node_is_down(changeable: Nodes) -> None:

@@ -9,7 +9,7 @@ from tallystick import Client
 from tallystick_ledger.governance.restore import parse_all
 
 __all__ = ["home"]
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def test_only_a_used_decision_is_replaced(changeable, home, tmp_path):

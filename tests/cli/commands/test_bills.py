@@ -52,6 +52,7 @@ def charged(run: Run, monkeypatch: pytest.MonkeyPatch) -> str:
     return str(captured.json["receipt"]["sequence"])
 
 
+@pytest.mark.thorough
 def test_payer_and_payee_see_the_usage_of_a_charge(run: Run, charged: str) -> None:
     assert f"for {TOLD}" in run("show", charged, "-k", "bob").out
     assert f"-0.000243 USD\tshop, for {TOLD}" in run("show", charged, "-k", "alice").out
@@ -69,6 +70,7 @@ def test_reprice_corrects_a_charge_by_usage(run: Run, charged: str) -> None:
     assert run("reprice", charged, "1", "USD", "--usage", "input=1", "-k", "bob").exit_code == 2
 
 
+@pytest.mark.thorough
 def test_history_reports_when_more_records_exist(run: Run, charged: str) -> None:
     assert charged
     assert run("history", "till", "-n", "1", "-k", "alice").out.endswith(
@@ -81,6 +83,7 @@ def test_history_reports_when_more_records_exist(run: Run, charged: str) -> None
     assert said.endswith(f"{count} records.\n")
 
 
+@pytest.mark.thorough
 def test_quote_uses_registered_model_and_meter_names(run: Run, charged: str) -> None:
     assert charged
     make = ("quote", "make", "alice", "5", "USD", "-k", "bob", "--json", "--price")
@@ -102,6 +105,7 @@ def test_quote_uses_registered_model_and_meter_names(run: Run, charged: str) -> 
         assert told in run("history", account, "-n", "2", "-k", key).out
 
 
+@pytest.mark.thorough
 def test_unknown_provider_is_named_in_the_error(charged: str) -> None:
     assert charged
     with Client.from_profile(Path(), key="alice") as client:
@@ -161,6 +165,7 @@ def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
         assert hint in run("bill", *seller, "-k", "alice").out
 
 
+@pytest.mark.thorough
 def test_charge_usage_is_shown_after_its_hold_is_pruned(run: Run, charged: str, monkeypatch):
     monkeypatch.setattr(
         "tallystick_cli.support.charge_descriptions.Bills.load_terms", lambda *_: None
@@ -170,6 +175,7 @@ def test_charge_usage_is_shown_after_its_hold_is_pruned(run: Run, charged: str, 
     assert run("show", charged, "-k", "alice", "--json").json["description"] == TOLD
 
 
+@pytest.mark.thorough
 def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated: str) -> None:
     with session(None, Path("alice")) as opened:
         account = opened.book.account("till")
@@ -190,6 +196,7 @@ def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated
     assert cached_usage(Path(), receipt, "origin").data["meters"][0]["quantity"] == "10"
 
 
+@pytest.mark.thorough
 def test_a_refund_after_a_full_payout_says_what_is_missing(run: Run, charged: str) -> None:
     assert run("transfer", "shop", "till", "0.000243", "USD", "-k", "bob").exit_code == 0
     ran = run("refund", charged, "0.0001", "USD", "-k", "bob")

@@ -11,6 +11,8 @@ from tests.cli.commands.command_line import ACME, Run, cluster, market, run
 from tallystick import Client
 from tallystick.errors import InvalidArgument
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]  # fixtures
 
 
@@ -46,7 +48,6 @@ def states(run: Run) -> dict[str, str]:
     }
 
 
-@pytest.mark.thorough
 def test_price_change_supersedes_the_previous_card(run: Run) -> None:
     (first,) = publish(run, {"m": ACME})["cards"]
     (again,) = publish(run, {"m": ACME})["cards"]
@@ -80,7 +81,6 @@ def test_supersedes_option_is_never_ignored(run: Run) -> None:
     assert (again["card"], again["new"]) == (third["card"], False)
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("at_once")
 def test_a_card_can_be_withdrawn(run: Run) -> None:
     (made,) = publish(run, {"m": ACME}, "--in", "0")["cards"]
@@ -103,7 +103,6 @@ def test_a_card_can_be_withdrawn(run: Run) -> None:
     assert next_one["supersedes"] not in {None, made["card"]}
 
 
-@pytest.mark.thorough
 def test_publishing_in_another_unit_requires_an_exchange_rate(run: Run) -> None:
     assert run("unit", "new", "EUR", "--exponent", "9", "--issuer", "alice").exit_code == 0
     assert "in USD, not in EUR" in refused(run, {"m": ACME}, "--unit", "EUR")

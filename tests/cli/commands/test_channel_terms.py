@@ -5,6 +5,8 @@ import re
 import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 

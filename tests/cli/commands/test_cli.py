@@ -42,6 +42,7 @@ def test_every_subcommand_has_help(run: Run) -> None:
             assert "Usage" in ran.out
 
 
+@pytest.mark.thorough
 def test_help_loads_neither_grpc_nor_pydantic() -> None:
     """Keeps `--help` fast by avoiding slow imports."""
     program = (
@@ -55,6 +56,7 @@ def test_help_loads_neither_grpc_nor_pydantic() -> None:
     subprocess.run([sys.executable, "-c", program], check=True, stdout=subprocess.DEVNULL)
 
 
+@pytest.mark.thorough
 def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "tallystick_cluster", None)
     monkeypatch.delitem(sys.modules, "tallystick_cluster.commands.cluster", raising=False)
@@ -62,6 +64,7 @@ def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) ->
         load("cluster")
 
 
+@pytest.mark.thorough
 def test_missing_internal_module_is_not_reported_as_a_missing_extra(monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "tallystick_cli.commands.key", None)
     with pytest.raises(ModuleNotFoundError):
@@ -88,6 +91,7 @@ def test_payment_commands_move_money_and_print_a_summary(run: Run) -> None:
     assert listed.endswith("1 account; this key cannot read the other 1.\n")
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_refusals_exit_3_and_change_nothing(run: Run) -> None:
     ran = run("transfer", "till", "shop", "101", "USD", "-k", "alice", "--json")
@@ -102,6 +106,7 @@ def test_refusals_exit_3_and_change_nothing(run: Run) -> None:
     assert shown.splitlines()[-1] == "1 record, some rejected."
 
 
+@pytest.mark.thorough
 def test_an_unknown_outcome_exits_4_with_the_id(market: FakeCluster, run: Run) -> None:
     for node in market.nodes:
         node.manners.extend([Manner.DROP_ANSWER] + [Manner.BREAK] * 100)
@@ -128,6 +133,7 @@ def test_no_connection_exits_5(
     assert "a majority of the nodes" in ran.err
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 @pytest.mark.parametrize(
     ("line", "exit_code", "complaint"),
@@ -155,6 +161,7 @@ def test_invalid_command_prints_an_error_and_sets_the_exit_code(
     assert ran.out == ""
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_an_amount_of_another_unit_is_not_sent(run: Run) -> None:
     assert run(*["unit", "new", "EUR", "--exponent", "2", "--issuer", "bob"]).exit_code == 0
@@ -186,6 +193,7 @@ def test_hold_commands_reserve_extend_and_capture(run: Run) -> None:
 OPEN = ["channel", "open", "till", "shop", "5", "USD", "-k", "alice", "--json"]
 
 
+@pytest.mark.thorough
 def test_claims_are_listed_paid_and_waived(run: Run, market: FakeCluster) -> None:
     assert run("claim", "list", "-k", "alice", "--json").json == {"claims": []}
     state = market.ledger.state
@@ -227,6 +235,7 @@ def test_claims_are_listed_paid_and_waived(run: Run, market: FakeCluster) -> Non
     assert run("claim", "waive", "no-id", "-k", "bob").exit_code == 2
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_disputes_are_listed(run: Run) -> None:
     paid = run("transfer", "till", "shop", "3", "USD", "-k", "alice", "--json").json
@@ -303,6 +312,7 @@ def test_key_commands_add_and_revoke_keys(run: Run, tmp_path: Path) -> None:
     assert (refused.exit_code, refused.json["error"]["code"]) == (3, "KEY_REVOKED")
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_key_recovery_is_announced_and_vetoed(run: Run, tmp_path: Path) -> None:
     added = run(*["key", "add", "vault", "--scope", "recovery", "-k", "alice", "--json"]).json
@@ -327,6 +337,7 @@ def test_key_recovery_is_announced_and_vetoed(run: Run, tmp_path: Path) -> None:
     assert (vetoed.exit_code, vetoed.json["error"]["code"]) == (3, "RECOVERY_NOT_FOUND")
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_channel_commands_open_redeem_and_close(run: Run, tmp_path: Path) -> None:
     opened = run(*OPEN).json
@@ -367,6 +378,7 @@ def test_channel_commands_open_redeem_and_close(run: Run, tmp_path: Path) -> Non
     assert run("channel", "voucher", "nonsense", "1", "-k", "alice").exit_code == 2
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_channel_open_can_reuse_another_channels_key(run: Run) -> None:
     first = run(*OPEN).json
@@ -379,12 +391,14 @@ def test_channel_open_can_reuse_another_channels_key(run: Run) -> None:
     assert run("channel", "redeem", signed["voucher"], "-k", "bob").exit_code == 0
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_channel_key_is_deleted_if_open_is_rejected(run: Run, tmp_path: Path) -> None:
     assert run("channel", "open", "till", "shop", "500", "USD", "-k", "alice").exit_code == 3
     assert list((tmp_path / "keys").glob("channel-*")) == []
 
 
+@pytest.mark.thorough
 def test_channel_key_is_kept_if_open_outcome_is_unknown(
     market: FakeCluster, run: Run, tmp_path: Path
 ) -> None:
@@ -401,6 +415,7 @@ def test_channel_key_is_kept_if_open_outcome_is_unknown(
     assert _available(run, "shop", "bob") == 1_000_000_000
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_vouchers_of_many_channels_are_redeemed_from_stdin(
     run: Run, monkeypatch: pytest.MonkeyPatch
@@ -418,6 +433,7 @@ def test_vouchers_of_many_channels_are_redeemed_from_stdin(
     assert _available(run, "shop", "bob") == 1_000_000_000
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_account_commands_freeze_add_and_close(run: Run) -> None:
     assert run("account", "freeze", "shop", "-k", "bob").exit_code == 0
@@ -431,6 +447,7 @@ def test_account_commands_freeze_add_and_close(run: Run) -> None:
     assert run("account", "show", "ab" * 16, "-k", "bob").exit_code == 1
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_unreadable_account_error_includes_advice(run: Run) -> None:
     foreign = run("account", "show", "till", "-k", "bob")
@@ -443,6 +460,7 @@ def test_unreadable_account_error_includes_advice(run: Run) -> None:
     assert "a key of scope OPERATE cannot read accounts" in operator.err
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_foreign_account_unit_comes_from_address_book_or_arguments(run, tmp_path) -> None:
     opened = run("account", "open", "--unit", "USD", "--name", "bobs", "-k", "bob", "--json")
@@ -461,6 +479,7 @@ def test_foreign_account_unit_comes_from_address_book_or_arguments(run, tmp_path
     assert run("account", "add", "bobs", account, "--unit", "nonsense").exit_code == 2
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_issuer_can_burn_own_funds_and_extend_credit(run: Run) -> None:
     ran = run("burn", "till", "40 USD", "-k", "alice")
@@ -476,6 +495,7 @@ def test_issuer_can_burn_own_funds_and_extend_credit(run: Run) -> None:
     assert run("credit", "shop", "3 USD", "-k", "alice", "--json").json["amount"] == "3000000000"
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_new_principals_key_file_records_the_principal(run: Run, tmp_path: Path) -> None:
     ran = run("principal", "new", "carol", "--type", "service", "--json")
@@ -501,6 +521,7 @@ def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
     assert "1 of 3 nodes respond, node 1 is their leader." in run("status").out
 
 
+@pytest.mark.thorough
 def test_audit_reports_conflicting_signed_logs(tmp_path: Path) -> None:
     files = [tmp_path / name for name in ("one", "same", "other")]
     for file, root in zip(files, (b"\x01", b"\x01", b"\x02"), strict=True):
@@ -511,6 +532,7 @@ def test_audit_reports_conflicting_signed_logs(tmp_path: Path) -> None:
         signed_roots(read_signed(files, history))
 
 
+@pytest.mark.thorough
 def test_key_new_and_genesis_new_work_in_an_empty_directory(run: Run) -> None:
     assert run("key", "new", "op.key").exit_code == 0
     assert run("key", "new", "op.key").exit_code == 6

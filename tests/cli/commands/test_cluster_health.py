@@ -12,6 +12,8 @@ from tallystick.reading.quotas import Quota
 from tallystick_cli.support.cluster_health import DAY_S, ClusterHealth, Probe
 from tallystick_proto.v1 import ledger_pb2 as pb
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]  # fixtures
 
 GOOD = HealthDetails((), 2**40, False, False, 99 * DAY_S, 99 * DAY_S, 60, ())

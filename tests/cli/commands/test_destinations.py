@@ -7,6 +7,8 @@ from tests.cli.commands.command_line import Run, cluster, market, run
 
 from tallystick import Client, Destination
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 NORTH = Destination(b"nrth", b"p" * 16, 90)

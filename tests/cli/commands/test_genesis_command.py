@@ -15,6 +15,8 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["run"]
 
 SECOND = SigningKey(b"\x02" * 32).public_key.hex()

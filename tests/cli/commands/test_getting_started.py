@@ -8,6 +8,8 @@ from tests.client.fake_node import FakeCluster
 
 from tallystick_cluster.commands.cluster import _next_steps
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "run"]  # fixtures
 
 

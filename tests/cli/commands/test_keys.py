@@ -10,10 +10,9 @@ from tallystick_cli.support.address_book import FILE_NAME
 
 __all__ = ["cluster", "market", "run"]
 
-pytestmark = pytest.mark.usefixtures("market")
+pytestmark = [pytest.mark.usefixtures("market"), pytest.mark.thorough]
 
 
-@pytest.mark.thorough
 def test_account_owners_key_is_selected_by_default(run: Run) -> None:
     paid = run("transfer", "till", "shop", "5 USD")
     assert (paid.exit_code, paid.err) == (0, "Using the key alice.\n")

@@ -10,6 +10,8 @@ from tests.ledger.governance.membership_history import Ledger, Story, genesis_of
 from tallystick.profile import write_profile
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["story"]
 
 

@@ -57,6 +57,7 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[FakeClus
         yield made
 
 
+@pytest.mark.thorough
 def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> None:
     assert "all nodes support version 2" in run("rules", "show").out
     alone = run("rules", "upgrade")
@@ -79,6 +80,7 @@ def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> 
     assert "the next one is 3" in run("rules", "upgrade", FILE).err
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_ledger_upgrades_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
     assert "all nodes support version 3" in run("rules", "show").out
@@ -128,6 +130,7 @@ def test_revoked_key_approval_also_needs_current_operators(
         assert client.rules.upgrade(3, [second, third, joined]).version == 3
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 def test_operators_can_change_the_idempotency_window(run: Run, cluster: FakeCluster) -> None:
     assert "Not in force yet" in run("rules", "references", "100").out
@@ -139,6 +142,7 @@ def test_operators_can_change_the_idempotency_window(run: Run, cluster: FakeClus
     assert cluster.ledger.state.reference_retention().cap == 100_000_000
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 def test_invitation_proposal_shows_the_invited_node(run: Run, cluster: FakeCluster) -> None:
     keys = SigningKey(b"l" * 32), SigningKey(b"c" * 32)
@@ -255,6 +259,7 @@ def test_pending_proposal_is_listed_and_signed(
     )
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_new_operator_can_sign_proposals(run: Run, cluster: FakeCluster) -> None:
     def sign(key: str) -> str:
@@ -272,6 +277,7 @@ def test_new_operator_can_sign_proposals(run: Run, cluster: FakeCluster) -> None
     assert "is done: revoke the OPERATE key third of third" in sign("dora")
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_suspension_requires_operator_quorum(run: Run) -> None:
@@ -315,6 +321,7 @@ def swapped(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Callable[[
     return swap
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_one_node_cannot_substitute_a_proposal(
     run: Run, cluster: FakeCluster, swapped: Callable[[range], bytes]
@@ -327,6 +334,7 @@ def test_one_node_cannot_substitute_a_proposal(
     assert not cluster.ledger.state.orders
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_only_a_previously_listed_proposal_can_be_signed(
     run: Run, cluster: FakeCluster, swapped: Callable[[range], bytes]
@@ -353,6 +361,7 @@ def test_only_a_previously_listed_proposal_can_be_signed(
     assert not cluster.ledger.state.orders
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_interactive_signing_requires_the_correct_fingerprint(
     run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
@@ -390,6 +399,7 @@ def test_scripted_signing_needs_two_nodes_or_the_fingerprint(
     assert run("proposal", "sign", name, "-k", "second").exit_code == 0
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 def test_one_node_cannot_block_a_proposal_or_its_warning_by_denying_reads(
     run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
@@ -414,6 +424,7 @@ def long_retention(run: Run, cluster: FakeCluster) -> None:
     assert cluster.ledger.state.reference_retention().cap == 100_000_000
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 @pytest.mark.usefixtures("long_retention")
 def test_a_shorter_retention_keeps_the_cap(run: Run, cluster: FakeCluster) -> None:
@@ -422,6 +433,7 @@ def test_a_shorter_retention_keeps_the_cap(run: Run, cluster: FakeCluster) -> No
     assert cluster.ledger.state.reference_retention().cap == 100_000_000
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 @pytest.mark.usefixtures("long_retention")
 def test_a_proposal_with_a_lower_cap_is_completed_only_by_name(
@@ -464,6 +476,7 @@ def test_operators_in_office_upgrade_without_a_lost_node(
     assert "uses rules version 4" in run(*command, "operator").out
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [4], indirect=True)
 def test_an_operator_withdraws_its_signature(run: Run, cluster: FakeCluster) -> None:
     run("rules", "quorum", "1")
@@ -475,6 +488,7 @@ def test_an_operator_withdraws_its_signature(run: Run, cluster: FakeCluster) -> 
     assert {run("proposal", "withdraw", each).exit_code for each in ("x", "9" * 20)} == {2}
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [4], indirect=True)
 def test_operators_bound_and_replace_an_issuer(run: Run, cluster: FakeCluster) -> None:
     def said(line: str) -> str:

@@ -294,6 +294,7 @@ def test_rows_with_expired_keys_are_not_paid_again(run, tmp_path_factory, monkey
         processes.stop_nodes(layout)
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("seeds", [range(40), range(40, 400)], ids=["few", "many"])
 def test_an_edited_file_pays_each_row_once_or_is_refused(pay, run, seeds):

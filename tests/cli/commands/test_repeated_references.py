@@ -6,6 +6,8 @@ from tests.client.fake_node import FakeCluster
 
 from tallystick import Client
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 
@@ -16,7 +18,6 @@ def forget(cluster: FakeCluster) -> None:
         references.remove(row.sequence_number)
 
 
-@pytest.mark.thorough
 def test_reused_reference_is_listed_with_all_its_payments(run: Run, market: FakeCluster) -> None:
     for line in (
         "account open --unit USD --name spare -k alice",

@@ -3,6 +3,8 @@
 import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 

@@ -8,6 +8,8 @@ from tallystick.client import Client
 from tallystick.errors import AccessDenied
 from tallystick.reading.envelope_lookup import ANYBODY
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]  # fixtures
 
 OLD_ID = "07" * 10 + "00" * 6  # dated 1970, so an envelope with this id can no longer commit

@@ -7,6 +7,8 @@ import pytest
 
 from tallystick_cli.support.tables import print_table
 
+pytestmark = pytest.mark.thorough
+
 HEADINGS = ("number>", "time, UTC", "what", "amount>", "with")
 PIECES = re.compile(r"[0-9a-f]{32}|[+-]?\d[\d.:-]*")
 

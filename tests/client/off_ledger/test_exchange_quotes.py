@@ -152,6 +152,7 @@ def test_malformed_exchange_quote_is_rejected() -> None:
         ExchangeQuote.from_hex("no digits")
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market_of_cli")
 def test_exchange_commands_create_and_accept_a_quote(run: Run) -> None:
     for line in (

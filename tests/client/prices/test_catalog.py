@@ -70,6 +70,7 @@ def test_litellm_import_has_the_expected_statistics(litellm: PriceCatalog) -> No
     )
 
 
+@pytest.mark.thorough
 def test_genai_import_has_the_expected_statistics(genai: PriceCatalog) -> None:
     report = genai.report
     assert (report.token_prices, report.exact_token_prices) == (3_299, 3_292)
@@ -77,6 +78,7 @@ def test_genai_import_has_the_expected_statistics(genai: PriceCatalog) -> None:
     assert report.lines == 6_067
 
 
+@pytest.mark.thorough
 def test_litellm_base_prices_are_imported_exactly_or_reported(litellm: PriceCatalog) -> None:
     """C16, C17: each base price, read here as a rational, appears in the card or the report."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)

@@ -12,6 +12,8 @@ from tallystick import cli
 from tallystick.prices import Dialect, Reading, Usage, bundled_book
 from tallystick_cli.support.price_options import model_notes
 
+pytestmark = pytest.mark.thorough
+
 Run = Callable[..., tuple[int, str, str]]
 
 AT = ("--at", "2026-07-01T12:00:00Z")
@@ -196,7 +198,6 @@ def test_null_details_are_accepted_if_they_cannot_affect_the_price(
     assert run("charge", *files, *AT)[1].endswith("0.000005 USD for input=5.\n")
 
 
-@pytest.mark.thorough
 def test_tier_and_region_options_select_the_price(run: Run) -> None:
     asked = ("charge", "litellm", "openai", "--model", "gpt-5-mini", "--usage", "input=1000", *AT)
     assert run(*asked, "--tier", "batch")[1].endswith("0.000125 USD for input=1000.\n")

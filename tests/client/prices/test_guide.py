@@ -30,7 +30,6 @@ def test_the_example_runs(document: str) -> None:
     subprocess.run([sys.executable, "-c", examples[0]], check=True)
 
 
-@pytest.mark.thorough
 def test_command_output_matches_the_guide(document: str) -> None:
     (line,) = re.findall(r"^\$ tallystick (.*)$", document, re.MULTILINE)
     program = "from tallystick.cli import main; main()"

@@ -14,6 +14,8 @@ from tallystick.reading.history import HistoryRecord, decode_page, decode_record
 from tallystick_ledger.records import Capture, Kind, Meter, Raw, Reserve
 from tallystick_proto.v1 import ledger_pb2 as pb
 
+pytestmark = pytest.mark.thorough
+
 ROW: Final = struct.Struct("<QQQHHI16s32sHHI8x128s16s")
 
 
@@ -48,7 +50,6 @@ def answer(entries: list[HistoryRecord], *, with_conts: bool) -> pb.ListRecordsR
     return pb.ListRecordsResponse(records=rows, effects=effects, conts=conts, next_sequence=9)
 
 
-@pytest.mark.thorough
 def test_pages_decode_with_and_without_continuation_records() -> None:
     kinds = set()
     for entries in random_ledger(7, 60).histories.values():
@@ -75,7 +76,6 @@ def test_pages_decode_with_and_without_continuation_records() -> None:
     assert {Kind.RESERVE, Kind.CAPTURE, Kind.METER} <= kinds
 
 
-@pytest.mark.thorough
 def test_watch_responses_include_continuation_records() -> None:
     of_page = answer(entries_with_conts(), with_conts=True)
     told = pb.WatchResponse(records=of_page.records, effects=of_page.effects, conts=of_page.conts)

@@ -20,6 +20,8 @@ from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import NodeRole
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["story"]
 
 

@@ -11,6 +11,8 @@ from tallystick import ArchiveUnavailable, Kind, RecordPage
 from tallystick.reading import stream_postings
 from tallystick.reading.stream_postings import StreamPostings
 
+pytestmark = pytest.mark.extended
+
 
 def reader_of(made, source):
     def rows(table):
@@ -36,7 +38,6 @@ def entries_of(made, account):
     ]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("source", ["state", "history", "recent history"])
 async def test_a_stream_that_resumes_at_each_record_has_the_same_postings(source, monkeypatch):
     monkeypatch.setattr(stream_postings, "decode_page", lambda page, **_: page)

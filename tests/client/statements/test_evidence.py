@@ -112,7 +112,6 @@ def test_evidence_gives_the_same_result_unless_altered(hub, cluster, run, tmp_pa
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-@pytest.mark.patient
 @pytest.mark.timeout(300)
 def test_evidence_from_real_nodes_reconciles_offline(behind_ns, request, run, monkeypatch):
     directory = request.getfixturevalue("layout").directory

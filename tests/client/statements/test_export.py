@@ -27,6 +27,8 @@ from tallystick.statements import finops_focus_export, table
 from tallystick.statements.table import Exported
 from tallystick_ledger.ids import TimestampNs
 
+pytestmark = pytest.mark.thorough
+
 
 def test_parquet_export_matches_the_postings(tmp_path: Path) -> None:
     made = random_ledger(7, 40)

@@ -23,6 +23,8 @@ from tallystick_cli.support.session import UnitFormat
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId
 from tallystick_ledger.records import NameKind
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def made() -> Told:

@@ -29,8 +29,8 @@ def expected(seller: Seller, out: Path, end: int, more: str = "") -> dict[str, l
     return content(out)
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 def test_reruns_add_missing_days_and_follow_a_restore(nodes, run, tmp_path, monkeypatch):
     seller, lake = Seller(nodes, run, tmp_path), tmp_path / "lake"
     day = seller.day

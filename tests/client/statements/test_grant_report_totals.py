@@ -49,7 +49,7 @@ def change_of_payee(posting: Posting) -> int:
     return -posting.amount if posting.cause in GIVES_BACK else 0
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @settings(max_examples=8, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_grant_reports_match_ledger_balances(seed: int) -> None:
@@ -68,7 +68,7 @@ def test_grant_reports_match_ledger_balances(seed: int) -> None:
             assert kept_by == Counter({each.account: each.kept for each in report.paid})
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @settings(max_examples=8, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_onward_transfers_are_found_from_either_sides_projection(seed: int) -> None:

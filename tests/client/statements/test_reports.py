@@ -210,6 +210,7 @@ def test_the_largest_net_amount_is_ranked_first(by):
             reports.largest(projection, SALES, Dimension.DAY, 1)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "wanted",
     [

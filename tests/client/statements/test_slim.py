@@ -161,6 +161,7 @@ def test_sums_lists_and_searches_survive_trimming_and_a_restart(is_converted, tm
         assert reader.charge_of_hold(SALES, an_id(9), is_recent=False) is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_ledgers_have_the_same_charges(seed):
     made = random_ledger(seed, BLOCKS)
@@ -270,7 +271,7 @@ def test_an_unreadable_account_keeps_its_sums_through_a_restore_and_a_change_of_
         assert all_sums(kept, "Asia/Kathmandu") == full_sums(surviving, "Asia/Kathmandu")
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_only_the_sums_grow_with_age(tmp_path):
     rng, calls, path, sizes = Random(1), Calls(sequence=10**6), tmp_path / "cache", []
     with slim([], path) as kept:

@@ -23,6 +23,8 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.limits import CLIENT_PING_INTERVAL_MS
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
+pytestmark = pytest.mark.thorough
+
 PROXIES = ("grpc_proxy", "https_proxy", "http_proxy", "no_grpc_proxy", "no_proxy")
 ELSEWHERE = "ledger.example:7401"
 

@@ -14,6 +14,8 @@ from tallystick.transport.persistent_stream import PersistentStream
 from tallystick_ledger.codes import Code
 from tallystick_proto.transport import wire
 
+pytestmark = pytest.mark.thorough
+
 DEAD = "127.0.0.1:1"
 
 

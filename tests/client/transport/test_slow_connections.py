@@ -14,6 +14,8 @@ from tallystick import AsyncClient, errors, limits
 from tallystick.transport import grpc_channels
 from tallystick_proto.transport.grpc_options import connect_options
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.mark.parametrize("position", [0, 1])
 @pytest.mark.parametrize("call", ["payment", "refusal", "read"])
@@ -48,7 +50,6 @@ async def test_a_silent_node_is_skipped(call, position, monkeypatch) -> None:
                     assert await client.accounts.balance(market.payer_account) > 0
 
 
-@pytest.mark.thorough
 async def test_a_response_that_arrives_during_the_next_handshake_counts(market) -> None:
     connection, is_retrying = market.client._connection, asyncio.Event()
     await market.client.status()

@@ -40,7 +40,7 @@ from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.signing.keys import SigningKey
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 NODE = st.integers(0, 2)
 PAST = st.integers(0, 99)  # one of the payments made so far

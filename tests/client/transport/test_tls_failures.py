@@ -20,6 +20,8 @@ from tallystick.transport.unverified_members import get_members_unverified
 from tallystick_admin import pki
 from tallystick_ledger.proofs.receipts import SignedReceipt
 
+pytestmark = pytest.mark.thorough
+
 DAY_NS = 86_400 * 10**9
 ADD, END = 1, 2
 OLDER, NEWER = (pki.make_ca(now_ns=time.time_ns()) for _ in range(2))

@@ -17,7 +17,7 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings.webhook import SECRET_VARIABLE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 # Alarms age with the shifted clock, and the file `ballast` nearly fills a disk of 1 TiB.
 IN_THE_NODE = """

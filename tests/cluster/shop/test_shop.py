@@ -51,6 +51,7 @@ def manage_in_console(guide, host, link, vendor):
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.unforked
 def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model, vendor):  # noqa: F811
     first, second = Host(tmp_path / "first"), Host(tmp_path / "second")
     guide = Guide(tmp_path, model.url, str(tmp_path / "backup"))

@@ -20,7 +20,7 @@ from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.directory import journal_path
 from tallystick_gateway.store.schema import LOGINS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 ANY_CLOCK = {"TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK": "true"}
 RENEWALS = {ProblemKind.CERTIFICATE_DUE, ProblemKind.AUTHORITY_DUE}
 

@@ -25,7 +25,7 @@ from tallystick_gateway.store.schema import STATE
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.mark.usefixtures("_without_ledger")

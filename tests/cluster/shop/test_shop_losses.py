@@ -42,7 +42,7 @@ from tallystick_gateway.store.database import Database
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.object_store.storage import DirectoryStorage
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 DAMAGES = ("deleted", "truncated", "corrupted")
 # A start checks these files before it runs a node.
@@ -65,7 +65,7 @@ IN_THE_BACKUP = {
 
 
 def single_cases(names):
-    """Returns each damage of each file. CI runs one damage for each file, as the `sample`."""
+    """Returns each damage of each file. `-k sample` selects one damage for each file."""
     cases = []
     for (number, name), how in product(enumerate(names), DAMAGES):
         size = "sample" if how == DAMAGES[number % len(DAMAGES)] else "full"

@@ -29,7 +29,7 @@ from tallystick_ledger.genesis import Caps
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import ChannelStatus
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 MAX_OPEN_CHANNELS = 3
 RETENTION_NS = 5 * SECOND_NS

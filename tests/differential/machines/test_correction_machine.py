@@ -20,7 +20,7 @@ from tests.stateful import length
 
 from tallystick_ledger.codes import Code
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 MAXIMUM = 100_000
 DEADLINE_NS = 10_000 * SECOND_NS

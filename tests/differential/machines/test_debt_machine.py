@@ -21,7 +21,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps
 from tallystick_ledger.state_rows import HoldStatus
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 MAX_CLAIMS = 3
 RETENTION_NS = 8 * SECOND_NS  # also the grace period for late captures

@@ -20,7 +20,7 @@ from tests.stateful import length
 from tallystick_ledger.codes import Code
 from tallystick_ledger.state_rows import GrantStatus, HoldStatus
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 RETENTION_NS = 500 * SECOND_NS  # longer than an example
 MILLION = 1_000_000

@@ -21,7 +21,7 @@ from tallystick_ledger.genesis import Caps
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import HoldStatus
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 MAX_OPEN_HOLDS = 3
 RETENTION_NS = 5 * SECOND_NS

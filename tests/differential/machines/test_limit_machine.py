@@ -19,7 +19,7 @@ from tests.stateful import length
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 DAY_NS = 86_400 * SECOND_NS
 NAMES = ("agent", "tool", "account", "principal", "payee")

@@ -18,7 +18,7 @@ from tests.stateful import length
 
 from tallystick_ledger.codes import Code
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 MEMBERS = 4
 MONEY = 60

@@ -20,7 +20,7 @@ from tallystick_ledger.limits import MIN_RECOVERY_NS
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, RecoveryRow, Table
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 HOUR_NS = 3_600 * SECOND_NS
 CHOICES = st.integers(0, 99)

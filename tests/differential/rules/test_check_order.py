@@ -38,6 +38,7 @@ def test_each_single_rule_violation_returns_its_code(kind: KindCases, engine: Ma
     assert given == {rule.name: [rule.code] for rule in kind.violations}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("kind", "place"), RULES)
 def test_two_violations_return_code_of_earlier_check(
     kind: KindCases, place: int, engine: MakeEngine

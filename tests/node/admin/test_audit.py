@@ -18,7 +18,7 @@ from tallystick_ledger.limits import BLOCK_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_node.admin.audit import AuditError, AuditResult, FileBlocks, audit, write_log
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
 
 @dataclass(frozen=True)
@@ -73,7 +73,6 @@ async def test_intact_ledger_passes_audit(ledger: Ledger, by_specification: bool
     assert found.signatures >= found.envelopes == found.tree_size == max(ledger.signed)
 
 
-@pytest.mark.thorough
 async def test_audit_detects_any_flipped_bit(ledger: Ledger) -> None:
     """The audit detects any flipped bit, because the last tree head was signed."""
     chance = random.Random(5)

@@ -32,6 +32,8 @@ from tallystick_node.admin.key_rotation import (
 )
 from tallystick_node.peers.identity import NodeIdentity
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Path:

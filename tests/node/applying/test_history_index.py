@@ -213,7 +213,10 @@ async def test_changed_chunk_size_rebuilds_index(tmp_path: Path, ledger: Ledger)
     store.close()
 
 
-@pytest.mark.parametrize("damage", ["catalogue", "version", "family", "gap", "any"])
+@pytest.mark.parametrize(
+    "damage",
+    [pytest.param("catalogue", marks=pytest.mark.extended), "version", "family", "gap", "any"],
+)
 async def test_missing_index_is_rebuilt_from_log(tmp_path: Path, damage: str) -> None:
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     home = layout.node_directory(1)

@@ -30,7 +30,7 @@ from tests.node.store_tools import OWNER, append, new_store
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.storage import LogEntry, Store
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 # Fork from a process that has imported everything and opened nothing, for a fast start.
 PROCESSES = multiprocessing.get_context("forkserver")

@@ -15,6 +15,8 @@ from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.environment import Environment
 from tallystick_node.storage import Store, database
 
+pytestmark = pytest.mark.thorough
+
 NODES = (1, 2, 3)
 GENESIS = world.GENESIS.encode()
 

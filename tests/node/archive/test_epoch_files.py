@@ -23,6 +23,8 @@ from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import LogEntry
 from tallystick_node.storage.row_encoding import index_of_key
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def small(monkeypatch):
@@ -111,7 +113,7 @@ def test_format_never_changes(log, tmp_path):
     assert epochs.end.name.hex()[:32] == "2a8295ffe6843469469fd9a01b9f1687"
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_complete_tiles_are_stored_across_a_restart(tmp_path):
     book, blocks = days_of_log(24, envelopes=3_000)
     epochs = write_archive(book.genesis, blocks, DirectoryStorage(tmp_path))

@@ -163,7 +163,7 @@ async def world(archived, tmp_path, monkeypatch, request):
     made.store.close()
 
 
-@pytest.mark.parametrize("world", [10, 60], indirect=True)
+@pytest.mark.parametrize("world", [10, pytest.param(60, marks=pytest.mark.extended)], indirect=True)
 async def test_answers_stay_the_same_after_moves_restarts_and_a_rebuild(world):
     before = await world.answers()
     world.move(1, 1)

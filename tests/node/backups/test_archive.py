@@ -37,7 +37,7 @@ from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, read_signed
 from tallystick_node.epochs.table_file import clear_cache
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, StorageError
 
-pytestmark = pytest.mark.usefixtures("short_epochs")
+pytestmark = [pytest.mark.usefixtures("short_epochs"), pytest.mark.thorough]
 
 
 @pytest.fixture(autouse=True)
@@ -138,7 +138,7 @@ class Faulty(DirectoryStorage):
         self.names = None  # listing would grow with the archive
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(("error", "is_after"), [(KeyboardInterrupt, False), (StorageError, True)])
 def test_writer_is_interrupted_at_each_storage_call(tmp_path, error, is_after):
     """The run converts a backup, reuses a slot, and writes epochs, snapshots and notes."""

@@ -21,7 +21,7 @@ from tallystick_node.backups.files import Backup, BackupError, DamagedBackupErro
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -61,7 +61,6 @@ async def test_directory_with_only_lost_and_found_counts_as_empty(tmp_path: Path
     Backup.create(tmp_path, members.genesis_of())
 
 
-@pytest.mark.thorough
 async def test_damage_is_located_and_repaired(world: World, tmp_path: Path) -> None:
     backup = Backup.create(tmp_path, Genesis.decode(world.layout.genesis))
     await pay(world, 3)

@@ -26,6 +26,8 @@ from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage
 from tallystick_node.storage.damage_reports import DamageReports
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def log() -> SignedLog:

@@ -44,7 +44,7 @@ from tallystick_node.backups.files import Backup
 from tallystick_node.errors import WrongStoreError
 from tallystick_node.peers.identity import NodeIdentity
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 KEYS = {
     name: SigningKey(name.encode().ljust(32))

@@ -24,6 +24,8 @@ from tallystick_node.object_store import s3_storage
 from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError
 from tallystick_proto.transport import s3
 
+pytestmark = pytest.mark.thorough
+
 
 def error(status, code):
     return ClientError(

@@ -20,7 +20,7 @@ from tests.node.clients.running_node import (
 from tallystick_node.capacities import Pool, connection_name
 from tallystick_proto.transport.wire import SUBMIT_STREAM_METHOD
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
 SIZE = 20
 OWN_HOST, OTHER_HOST = "127.0.0.1", "127.0.0.2"

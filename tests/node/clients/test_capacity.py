@@ -86,6 +86,7 @@ async def test_a_principal_is_named_only_to_those_who_may_read_it(ledger):
     assert 2**20 < metric("tallystick_memory_bytes") < metric("tallystick_memory_limit_bytes")
 
 
+@pytest.mark.thorough
 async def test_open_holds_are_counted_and_paged_without_the_history(ledger, monkeypatch):
     client, alice, bob = ledger.client, ledger.market.alice, ledger.market.bob
     monkeypatch.setattr("tallystick.limits.MAX_PAGE_RECORDS", 2)
@@ -113,6 +114,7 @@ async def test_an_idle_ledger_frees_a_full_quota_and_then_rests(ledger):
     assert not ledger.node.kernel.would_free_quota(key, 2**63)
 
 
+@pytest.mark.thorough
 async def test_status_warns_of_a_quota_until_its_advice_is_followed(ledger, run):
     check = "status", "--check", "--max-backup-hours", "0"
     for key in range(4):

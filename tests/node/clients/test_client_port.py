@@ -18,6 +18,8 @@ from tallystick_node.clients.access import RULES
 from tallystick_node.listener import Listener, listen_error
 from tallystick_node.peers import certificates
 
+pytestmark = pytest.mark.thorough
+
 BOM = b"\xef\xbb\xbf"
 EDITS = (
     lambda pem: BOM + pem,

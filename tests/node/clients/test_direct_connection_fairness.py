@@ -42,7 +42,7 @@ def pour(port: int, authority: bytes, data: bytes) -> None:
                 pass
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_in_flight_messages_per_connection_are_bounded_by_window(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
@@ -62,7 +62,7 @@ async def test_in_flight_messages_per_connection_are_bounded_by_window(tmp_path:
         assert 0 < most <= STREAM_WINDOW
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("message", [EMPTY, JUNK])
 async def test_small_message_flood_does_not_starve_event_loop(
     tmp_path: Path, message: bytes
@@ -89,7 +89,7 @@ async def test_small_message_flood_does_not_starve_event_loop(
         assert 0 < most <= 2 * STREAM_WINDOW
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_direct_connection_enforces_message_size_bounds(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
@@ -101,7 +101,7 @@ async def test_direct_connection_enforces_message_size_bounds(tmp_path: Path) ->
         await until_ended(link)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_busy_direct_connection_closes_at_max_age(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,7 +122,7 @@ async def test_busy_direct_connection_closes_at_max_age(
         assert done, "the connection outlived its maximum age"
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_slowly_sent_message_uses_bounded_memory() -> None:
     link = DirectConnection(lambda _: None, MAX_LINK_MESSAGE_BYTES)
     link.data_received(MAX_LINK_MESSAGE_BYTES.to_bytes(4, "little"))
@@ -136,7 +136,7 @@ async def test_slowly_sent_message_uses_bounded_memory() -> None:
     assert taken < 4 * MAX_LINK_MESSAGE_BYTES
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_stopping_node_responds_to_accepted_messages(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)

@@ -8,6 +8,8 @@ from tests.node.access_tools import running_node
 
 from tallystick_node.errors import AddressTakenError, ConfigError
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.mark.parametrize("address", ["7402", "127.0.0.1", "127.0.0.1:70000", "unix:/tmp/links"])
 async def test_invalid_listen_address_is_rejected(

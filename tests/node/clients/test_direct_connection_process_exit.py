@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.node.access_tools import running_node
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 PROGRAM = """
 import asyncio, gc, os, sys

@@ -41,6 +41,8 @@ from tallystick_node import limits
 from tallystick_node.clients import grpc_call
 from tallystick_node.clients.read_turns import ReadTurns
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["serve", "service"]  # fixtures
 
 PING_FRAME = frame(PING, 0, 0, bytes(8))
@@ -145,7 +147,6 @@ async def test_input_that_no_handler_will_read_is_not_kept(serve, service, metho
             assert process.memory_info().rss - before < 32 * MIB
 
 
-@pytest.mark.thorough
 async def test_a_stray_last_byte_does_not_keep_its_requests_buffer(serve, service):
     body, process = compressed(gzip.compress(b"") + bytes(1_000_000)), psutil.Process()
     async with serve() as port:
@@ -159,7 +160,6 @@ async def test_a_stray_last_byte_does_not_keep_its_requests_buffer(serve, servic
             assert process.memory_info().rss - before < 32 * MIB
 
 
-@pytest.mark.thorough
 async def test_late_data_of_refused_calls_does_not_end_their_connection(serve, service):
     async with serve() as port:
         with await ready(port) as connection:
@@ -176,7 +176,6 @@ async def test_late_data_of_refused_calls_does_not_end_their_connection(serve, s
             assert service.waiting == 1
 
 
-@pytest.mark.thorough
 async def test_a_call_gets_its_status_behind_a_full_socket(serve, service):
     async with serve() as port:
         with await ready(port, window_bytes=1 << 30) as connection:

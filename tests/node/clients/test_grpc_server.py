@@ -49,6 +49,8 @@ from tallystick_node.capacities import (
 )
 from tallystick_node.clients import grpc_server
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["serve", "service"]  # fixtures
 
 # --- messages, metadata and statuses --------------------------------------------------------------
@@ -276,7 +278,6 @@ async def test_calls_over_connection_limit_are_queued(serve):
         await asyncio.gather(*(caller() for _ in range(3 * limits.MAX_CONNECTION_STREAMS)))
 
 
-@pytest.mark.thorough
 async def test_a_burst_of_calls_at_a_busy_node_cancels_no_call_of_another_host(serve):
     """The calls wait in the transport, because this test blocks the event loop to send them."""
 
@@ -331,7 +332,6 @@ async def test_an_unfinished_handshake_times_out(serve, has_tls):
             writer.transport.abort()
 
 
-@pytest.mark.thorough
 async def test_non_reading_client_is_dropped_at_max_connection_age(serve, service):
     async with serve(max_age=2, grace=0.2, status_timeout=3) as port:
         with await port.raw(window_bytes=0) as connection:
@@ -350,7 +350,6 @@ async def test_calls_succeed_while_connections_reach_their_age(serve, service):
             peers.add(service.peer)
 
 
-@pytest.mark.thorough
 async def test_only_a_connection_without_calls_is_idle(serve, service):
     async with serve(idle_timeout=2) as port:
         with await port.raw() as busy:
@@ -363,7 +362,6 @@ async def test_only_a_connection_without_calls_is_idle(serve, service):
             await receives(busy, lambda: frames(busy, GOAWAY))
 
 
-@pytest.mark.thorough
 async def test_a_silent_client_is_pinged_and_then_dropped(serve):
     async with serve(keepalive=0.1, keepalive_timeout=3) as port:
         with await port.raw() as connection:
@@ -423,7 +421,6 @@ async def test_stopping_ends_calls_with_a_status_after_the_grace_period(serve, s
         await until(lambda: not service.waiting)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("reads_on", [True, False])
 async def test_a_closing_connection_waits_briefly_for_a_partly_sent_message(serve, reads_on):
     async with serve(status_timeout=30 if reads_on else 2) as port:

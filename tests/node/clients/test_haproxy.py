@@ -20,7 +20,7 @@ from tallystick_node import limits
 from tallystick_node.capacities import Pool
 from tallystick_proto.v1.ledger_pb2_grpc import LedgerStub
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 CONNECTIONS_PER_SOURCE = 8
 SIGNATURE_OFFSET = 192

@@ -211,7 +211,7 @@ async def test_hold_terms_are_hidden_from_third_parties(shop: Shop) -> None:
     "damage",
     [
         "none",
-        pytest.param("family", marks=pytest.mark.thorough),
+        pytest.param("family", marks=pytest.mark.extended),
         pytest.param("rows", marks=pytest.mark.thorough),
     ],
 )

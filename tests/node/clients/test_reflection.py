@@ -18,6 +18,8 @@ from tests.node.clients.running_node import running_node
 from tallystick_node.clients import reflection
 from tallystick_node.clients.access import RULES
 
+pytestmark = pytest.mark.thorough
+
 PATH = "/grpc.reflection.{}.ServerReflection/ServerReflectionInfo"
 Call = aio.StreamStreamCall[bytes, bytes]
 
@@ -85,7 +87,6 @@ async def test_bad_requests_end_the_stream(channel: aio.Channel, content: bytes)
     assert await call.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-@pytest.mark.thorough
 async def test_idle_reflection_stream_times_out(
     channel: aio.Channel, monkeypatch: pytest.MonkeyPatch
 ) -> None:

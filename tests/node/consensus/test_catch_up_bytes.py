@@ -12,6 +12,8 @@ from tests.node.replica_tools import Cluster
 
 from tallystick_node.consensus.sent_entries import SentEntries
 
+pytestmark = pytest.mark.thorough
+
 APPEND_BYTES = 32 * 1024
 QUEUE_BYTES = 32 * APPEND_BYTES  # the same ratio as in a real node
 PADDING = bytes(10_000)
@@ -163,7 +165,6 @@ def test_trimmed_append_references_preceding_entry() -> None:
     assert sent.trim(2, next_term) == next_term
 
 
-@pytest.mark.thorough
 async def test_a_real_follower_with_slow_checks_is_sent_at_most_twice_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,6 +16,8 @@ from tallystick_node.errors import NoQuorumError, NotLeaderError, ProposalRefuse
 from tallystick_node.storage import disk_space
 from tallystick_node.storage.disk_space import UsageLevel
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest_asyncio.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
@@ -24,7 +26,6 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     await made.stop()
 
 
-@pytest.mark.thorough
 async def test_all_nodes_agree_on_one_elected_leader(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -56,7 +57,6 @@ async def test_blocks_reach_all_nodes_and_their_disks(cluster: Cluster) -> None:
     await cluster.until_all_have(blocks)
 
 
-@pytest.mark.thorough
 async def test_a_follower_refuses_to_propose(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -66,7 +66,6 @@ async def test_a_follower_refuses_to_propose(cluster: Cluster) -> None:
     assert caught.value.leader_id == leader.raft_id
 
 
-@pytest.mark.thorough
 async def test_leader_rejects_proposals_over_uncommitted_limit(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -87,7 +86,6 @@ async def test_leader_rejects_proposals_over_uncommitted_limit(cluster: Cluster)
     assert leader.running.uncommitted_bytes == 0
 
 
-@pytest.mark.thorough
 async def test_new_leader_continues_log_after_failover(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(5)
@@ -103,7 +101,6 @@ async def test_new_leader_continues_log_after_failover(cluster: Cluster) -> None
     assert (await cluster.leader()) is not lost
 
 
-@pytest.mark.thorough
 async def test_returning_follower_catches_up_from_disk(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
@@ -122,7 +119,6 @@ async def test_returning_follower_catches_up_from_disk(cluster: Cluster) -> None
     await cluster.until(lambda: late.blocks == blocks, "the late follower")
 
 
-@pytest.mark.thorough
 async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
@@ -143,7 +139,6 @@ async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.commit(1)
 
 
-@pytest.mark.thorough
 async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None:
     await cluster.start()
     await cluster.commit(3)
@@ -155,7 +150,6 @@ async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None
         assert min(indexes) >= committed
 
 
-@pytest.mark.thorough
 async def test_a_read_survives_the_loss_of_the_leader(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -172,7 +166,6 @@ async def test_a_read_survives_the_loss_of_the_leader(
     await stopping
 
 
-@pytest.mark.thorough
 async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
@@ -189,7 +182,6 @@ async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     blocks += await cluster.commit(2)
 
 
-@pytest.mark.thorough
 async def test_leadership_transfer_works_right_after_quorum_check(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -210,7 +202,6 @@ async def test_leadership_transfer_works_right_after_quorum_check(
     assert len(asked) > 1
 
 
-@pytest.mark.thorough
 async def test_full_cluster_restart_loses_no_blocks(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(10)
@@ -223,7 +214,6 @@ async def test_full_cluster_restart_loses_no_blocks(cluster: Cluster) -> None:
     assert len(cluster.up) == len(NODES)
 
 
-@pytest.mark.thorough
 async def test_follower_with_full_disk_still_votes(cluster):
     """It stores no blocks, and its votes must not queue behind them."""
     await cluster.start()
@@ -238,7 +228,6 @@ async def test_follower_with_full_disk_still_votes(cluster):
     await cluster.until_all_have(blocks)
 
 
-@pytest.mark.thorough
 async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     """A follower stores all that its leader still accepts, or commits would stall silently."""
     small = SimpleNamespace(f_blocks=300 << 8, f_frsize=4096, f_bavail=31 << 8)
@@ -250,7 +239,6 @@ async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     await cluster.until_all_have(await cluster.commit(3))
 
 
-@pytest.mark.thorough
 async def test_leader_is_elected_when_all_disks_are_full(cluster):
     """The leader must commit its term's first entry before it can respond to anyone."""
     await cluster.start()

@@ -28,6 +28,8 @@ from tallystick_node.peers.certificates import current_certificate, trusted_auth
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import OfferCertificatesRequest
 
+pytestmark = pytest.mark.thorough
+
 DAY_NS = 24 * 3600 * 1_000_000_000
 HOSTS = ("node4.example",)
 

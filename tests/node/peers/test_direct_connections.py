@@ -47,7 +47,7 @@ from tallystick_proto.transport import tls as secure_transport
 
 __all__ = ["cluster"]  # fixtures
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 class Wire:

@@ -3,11 +3,14 @@
 import asyncio
 
 import grpc
+import pytest
 from tests.node.peers.callers import cluster  # noqa: F401 - a fixture
 
 from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.wire import BULK, SERVICE, Hello
+
+pytestmark = pytest.mark.thorough
 
 # ruff: noqa: F811 - fixtures
 

@@ -31,6 +31,8 @@ from tallystick_node.peers.restore_epochs import (
 )
 from tallystick_node.peers.wire import Refusal
 
+pytestmark = pytest.mark.thorough
+
 DECIDED: Final = 1_000
 EVERYBODY: Final = Operators(lambda key: key, lambda: 1)
 # Started after the decision, with a log that ended before it.

@@ -22,6 +22,8 @@ from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, NODES_FILE, create_seeds
 from tallystick_node.peers.wire import Hello, Refusal
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest_asyncio.fixture
 async def cluster(tmp_path, monkeypatch):
@@ -61,7 +63,6 @@ def change_keys(cluster, thief, **keys):
 
 
 @pytest.mark.usefixtures("_either_way")
-@pytest.mark.thorough
 async def test_peer_streams_close_when_keys_are_retired(cluster):
     thief = await start(cluster)
     others = [node for node in cluster.up if node is not thief]
@@ -86,7 +87,6 @@ async def test_peer_streams_close_when_keys_are_retired(cluster):
         assert await thief.running.connections.probe_health(node.raft_id) is None
 
 
-@pytest.mark.thorough
 async def test_peer_streams_stay_open_while_new_keys_are_pending(cluster):
     node = await start(cluster)
     change_keys(cluster, node, next_identity=b"n" * 32)
@@ -146,7 +146,6 @@ async def test_late_response_from_retired_key_is_ignored(cluster, monkeypatch):
     assert await links.probe_health(thief.raft_id) is None
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("_either_way")
 async def test_rejection_from_retired_key_does_not_stop_node(cluster, monkeypatch):
     """With valid keys, a peer's report of another incarnation would stop the node."""
@@ -167,7 +166,6 @@ async def test_rejection_from_retired_key_does_not_stop_node(cluster, monkeypatc
     assert not any(node.ended for node in cluster.up)
 
 
-@pytest.mark.thorough
 async def test_peers_announced_by_retired_key_are_dropped(cluster, monkeypatch):
     thief = await start(cluster)
     node = await cluster.leader()

@@ -24,7 +24,7 @@ from tallystick_node.epochs.notes import SIGNED_FILE
 from tallystick_node.object_store.storage import CONTENTS_FILE
 from tallystick_node.peers.identity import NodeIdentity
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def fetch_as_peer(nodes: Nodes, index: int) -> bytes:

@@ -22,7 +22,7 @@ from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800), pytest.mark.extended]
 
 ENVELOPES = 100  # of 1 MiB: 8,190 transfers each
 SENDERS = 3

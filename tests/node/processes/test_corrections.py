@@ -15,7 +15,7 @@ from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 ALICE, BOB = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
 SECOND, AUDITOR = SigningKey(b"\x63" * 32), SigningKey(b"\x64" * 32)

@@ -30,7 +30,7 @@ from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_ledger.records import Principal, PrincipalType
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 LIFETIME_NS = 3_000_000_000
 

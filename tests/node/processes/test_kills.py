@@ -27,6 +27,7 @@ def _check_counts(findings: Findings, kills: int, leaders: int) -> None:
     assert findings.executed >= findings.witness.count
 
 
+@pytest.mark.extended
 def test_no_acknowledged_payment_is_lost_after_single_and_total_kills(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
@@ -37,7 +38,9 @@ def test_no_acknowledged_payment_is_lost_after_single_and_total_kills(
     _check_counts(findings, 30, leaders=10)
 
 
-@pytest.mark.parametrize(("kills", "leaders"), [(2, 1), (6, 3)])
+@pytest.mark.parametrize(
+    ("kills", "leaders"), [(2, 1), pytest.param(6, 3, marks=pytest.mark.extended)]
+)
 def test_sdk_receipts_match_the_ledger_after_node_kills(
     tmp_path: Path, record_property: Callable[[str, object], None], kills: int, leaders: int
 ) -> None:

@@ -7,7 +7,7 @@ import pytest
 from tallystick_cluster import manage
 from tallystick_cluster.layout import create_cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.patient]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 SLOW_SNAPSHOT = """
 import time

@@ -17,7 +17,7 @@ from tallystick_node.errors import DamagedLogError
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import Store
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def run(*arguments: object) -> None:

@@ -16,7 +16,7 @@ from tallystick.errors import InsufficientFunds, OutcomeUnknown
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick_proto.transport import wire
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture

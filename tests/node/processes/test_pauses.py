@@ -128,6 +128,7 @@ async def test_paused_leader_serves_no_stale_reads_after_resuming(nodes: Nodes) 
     assert await asyncio.to_thread(nodes.faults, witness) == []
 
 
+@pytest.mark.extended
 async def test_a_leader_frozen_under_load_loses_nothing(nodes: Nodes) -> None:
     traffic = await asyncio.to_thread(setup_traffic, nodes.layout)
     witness = AcknowledgementLog()

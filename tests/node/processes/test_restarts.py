@@ -26,7 +26,7 @@ from tallystick_node.storage.database import Database
 from tallystick_node.storage.row_encoding import index_key
 from tallystick_node.storage.sync_mark import MARK_FILE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 LOAD = 300
 

@@ -43,8 +43,8 @@ async def _answers(nodes: Nodes, raft_id: int, codes: list[Code]) -> None:
                 await asyncio.sleep(0.01)
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 async def test_rolling_restart_transfers_leadership_and_aborts_if_a_node_is_down(
     nodes: Nodes,
 ) -> None:

@@ -16,7 +16,7 @@ from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 OFTEN = {"TALLYSTICK_WORK__SCRUB_PAUSE_S": "0.1"}
 NEVER = {"TALLYSTICK_WORK__SCRUB_BYTES_PER_S": "0"}

@@ -14,7 +14,7 @@ from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.consensus.stale_replica import ORIGINAL_FILE
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def _put_back_in_place(backup: Path, home: Path) -> None:

@@ -20,7 +20,7 @@ from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_node.clients.health import LAST_BACKUP_FILE
 from tallystick_node.clients.health_service import READINESS_SERVICE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def _check(nodes: Nodes, *options: object) -> Any:

@@ -43,6 +43,7 @@ def test_each_sequential_request_is_synced_on_a_majority(nodes: Nodes) -> None:
     assert sum(syncs.values()) >= MAJORITY * LONE_REQUESTS
 
 
+@pytest.mark.extended
 def test_each_group_commit_is_synced_on_a_majority(nodes: Nodes) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     committed, before = _counts(nodes)

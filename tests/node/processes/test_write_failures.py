@@ -14,7 +14,7 @@ from tests.cluster.nodes import Nodes
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.disk_space import total_bytes
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def _stop_growth(nodes: Nodes, raft_id: int) -> None:

@@ -123,6 +123,7 @@ async def test_a_watch_starts_at_its_call_and_ends_with_its_client(
         await anext(watch)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("client", ["current"], indirect=True)
 async def test_one_client_follows_a_thousand_accounts(world, client):
     accounts = await open_accounts(world, client, 1_000)

@@ -19,7 +19,7 @@ from tallystick_node.storage.audit_log import AuditLogQuery
 from tallystick_node.writing.responses import OUTCOME, BlockSlice, build_mixed_response
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 KEY_CAP = 8
 
 

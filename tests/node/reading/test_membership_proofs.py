@@ -45,6 +45,8 @@ from tallystick_node.storage.membership_changes import MembershipChange
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
+pytestmark = pytest.mark.thorough
+
 
 @dataclass
 class OwnProofs:
@@ -248,7 +250,6 @@ async def members_of(layout: ClusterLayout, behind: int = 0) -> pb.GetMembersRes
         return pb.GetMembersResponse.FromString(await call(request, timeout=20))
 
 
-@pytest.mark.thorough
 async def test_node_serves_members_file(layout: ClusterLayout) -> None:
     genesis, home = Genesis.decode(layout.genesis), layout.node_directory(1)
     certificate = x509.load_pem_x509_certificate(layout.ca_pem).public_bytes(Encoding.DER)
@@ -273,7 +274,6 @@ async def test_node_serves_members_file(layout: ClusterLayout) -> None:
         assert not (await members_of(layout, behind=2**32 - 1)).steps
 
 
-@pytest.mark.thorough
 async def test_failed_write_of_the_members_file_is_retried(tmp_path, monkeypatch) -> None:
     world, write = World(tmp_path), Mock(side_effect=[OSError("disk full"), None])
     world.answers[3] = world.signed(3)

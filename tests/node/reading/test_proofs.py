@@ -254,7 +254,9 @@ async def signed_before(directory: Path) -> tuple[ClusterLayout, Market, Note]:
         return layout, market, await client.proofs.checkpoint()
 
 
-@pytest.mark.parametrize("damage", ["none", "family", "rows"])
+@pytest.mark.parametrize(
+    "damage", ["none", pytest.param("family", marks=pytest.mark.extended), "rows"]
+)
 async def test_restarted_node_signs_identical_checkpoint(tmp_path: Path, damage: str) -> None:
     layout, market, note = await signed_before(tmp_path / "cluster")
     home = layout.node_directory(1)

@@ -28,7 +28,7 @@ from tallystick_node.reading import watch_dispatcher
 from tallystick_node.reading.block_cache import BlockCache
 from tallystick_proto.v1.changes_pb2 import ListChangesRequest
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 ROW_BYTES = 240
 
 

@@ -31,7 +31,7 @@ from tallystick_ledger.governance.restore import (
 )
 from tallystick_node.backups.files import Backup
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 DAY_S = 86_400
 DECIDE = f"restore archive {NODE} --decide --yes --accept-loss -k cluster/keys/heir.key"

@@ -30,7 +30,7 @@ from tallystick_node.epochs.notes import SignedEpoch
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import Store
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])

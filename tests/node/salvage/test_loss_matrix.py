@@ -26,7 +26,7 @@ from tests.node.salvage.small_ledger import (
 from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.backups.files import Backup
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 ROOT = Path(__file__).parents[3]
 DAMAGES = ("deleted", "truncated", "corrupted", "older")
@@ -71,7 +71,7 @@ NODE_FILES = (
     "db/rocks/*.log",
     "db/rocks/*.sst",
 )
-# CI runs these cases, and the extended tests run all others.
+# `-k sample` selects these cases.
 RESTORE_SAMPLE = (
     (("backup.json", "older"),),
     (("The newest snapshot", "corrupted"),),

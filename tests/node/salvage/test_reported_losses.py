@@ -12,6 +12,8 @@ from typer.testing import CliRunner
 from tallystick_cli import app
 from tallystick_node.epochs.lost_history import LOST_FILE, LostHistory
 
+pytestmark = pytest.mark.thorough
+
 CHECK = "restore archive"
 DECIDE = "restore archive --decide --yes -k ./operator.key"
 

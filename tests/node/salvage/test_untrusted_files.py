@@ -26,7 +26,7 @@ from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.signed_chain import newest_signed_chain
 from tallystick_node.salvage.survey import Scope, Start
 
-pytestmark = pytest.mark.usefixtures("short_epochs")
+pytestmark = [pytest.mark.usefixtures("short_epochs"), pytest.mark.thorough]
 DECIDE = "restore archive --decide --yes --accept-loss -k ./operator.key"
 
 
@@ -73,7 +73,6 @@ def test_a_forged_snapshot_cannot_hide_behind_lost_history(backup, note, has_man
     assert not (path / "RESTORED").exists()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("is_signed", [True, False], ids=["signed", "unsigned"])
 def test_forged_snapshots_beside_the_true_ones_are_skipped(backup, is_signed):
     archive_once(FakeLedger(22), backup)

@@ -17,6 +17,8 @@ from tallystick_node.storage import HardState, Store, disk_space
 from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import RESERVE_FILE, UsageLevel
 
+pytestmark = pytest.mark.thorough
+
 GIB = 1 << 30
 SIZE = 500 * GIB
 

@@ -14,6 +14,8 @@ from tallystick_node.storage.database import FAMILIES
 from tallystick_node.storage.indexes import Cursor
 from tallystick_node.storage.snapshots import Snapshots
 
+pytestmark = pytest.mark.thorough
+
 ALICE, BOB = b"A" * 16, b"B" * 16
 
 

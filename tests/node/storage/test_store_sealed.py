@@ -25,6 +25,8 @@ from tallystick_node.storage.disk_space import total_bytes
 from tallystick_node.storage.row_encoding import index_key
 from tallystick_node.storage.segments import Segment
 
+pytestmark = pytest.mark.thorough
+
 LAST = 30
 TERMS = ((1, 1), (8, 2), (25, 3))
 
@@ -123,7 +125,6 @@ def test_log_prefix_never_stored_is_not_reported_as_damage(tmp_path: Path) -> No
     store.close()
 
 
-@pytest.mark.thorough
 def test_sealing_reclaims_database_space(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     for index in range(1, 41):
@@ -179,7 +180,6 @@ def free(store: Store) -> None:
 
 
 @pytest.mark.parametrize("when", CRASHES)
-@pytest.mark.thorough
 def test_crash_at_any_sealing_step_loses_no_entries(tmp_path: Path, when: str) -> None:
     code, open_from = CRASHES[when]
     done = subprocess.run(

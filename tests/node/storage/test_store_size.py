@@ -13,6 +13,8 @@ from tallystick_node.applying.apply import apply_entry
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.storage.disk_space import total_bytes
 
+pytestmark = pytest.mark.thorough
+
 MAX_PAYMENT_BYTES = 300
 CALLERS, BLOCKS = 64, 40
 

@@ -10,7 +10,7 @@ from tallystick_gateway.customers import budgets
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Login, Logins, Role
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 PERSON = "<b>李安</b>"
 
 

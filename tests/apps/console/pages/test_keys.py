@@ -13,7 +13,7 @@ from tests.cluster.nodes import until
 from tallystick_console import limits
 from tallystick_gateway import Payer, Restrictions
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 def tag_of(shop, secret: str) -> str:

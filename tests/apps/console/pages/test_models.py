@@ -16,7 +16,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_gateway import Gateway, Route, Settings
 from tallystick_gateway.runtime import replicas
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")

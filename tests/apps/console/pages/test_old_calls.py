@@ -10,7 +10,7 @@ from tests.apps.console.conftest import eventually
 from tallystick.statements._slim import Retention, SlimProjection
 from tallystick_console.reports.projection_sync import FILE_NAME
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module", autouse=True)

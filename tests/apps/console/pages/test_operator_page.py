@@ -29,6 +29,7 @@ def wait_for(browser, *wanted):
     return text
 
 
+@pytest.mark.extended
 def test_operator_page_shows_outages_and_uncharged_calls(tmp_path):
     with ledger(tmp_path, 3) as layout:
         upstream = f"http://{free_addresses(1)[0]}/v1"  # where nothing listens

@@ -26,7 +26,7 @@ from tallystick_gateway.store.payments import MISSING_ACCOUNT, Payments
 from tallystick_gateway.store.schema import PROBLEMS
 from tallystick_gateway.top_up import refunds
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 _WITH_QUICK_CHECKS = """
 from tallystick_cli import main
 from tallystick_cluster.shop import limits

@@ -29,7 +29,7 @@ from tallystick_gateway import Restrictions, Route
 from tallystick_gateway.store import sign_ups
 from tallystick_gateway.store.providers import ProviderStore
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = [pytest.mark.thorough]
 HOSTILE = '=1+1<img src=x onerror="alert(1)">'
 STAFF = {"seller", "lab-a", "lab-b"}
 CUSTOMERS = {"ann", "child", "sibling", "colleague", "bob", "mandated", "lead", "member"}
@@ -382,6 +382,7 @@ def test_a_running_call_is_listed_only_for_its_own_key(shop, people):
     assert not table(others, "Running calls")
 
 
+@pytest.mark.extended
 def test_the_snippets_make_paid_calls(shop):
     key, visitor = shop.customer("reader", money=10**6), shop.visit()
     eventually(lambda: "m-small" in visitor.page("/prices"))
@@ -449,6 +450,7 @@ def test_names_are_escaped_in_pages_and_exports(shop):
     assert all(seller.get(x).is_success for x in ("/disputes", f"/calls/{number}", "/invoice.csv"))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("value", ["9" * 30, "\0", "\N{SUPERSCRIPT TWO}", "9999-12-31"])
 def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
     names = "month from to before start after search model provider key customer done lang"
@@ -540,6 +542,7 @@ def test_no_refund_is_paid_while_the_projection_is_behind(shop):
     assert seller.post(f"/calls/{number}/refund", **form).status_code == 303
 
 
+@pytest.mark.extended
 def test_an_export_waits_for_a_projection_that_is_behind(shop):
     key = shop.customer("exporter")
     visitor = shop.visit(key)

@@ -16,7 +16,7 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.failed_requests import FailedRequest
 from tallystick_gateway.store.providers import ProviderStore
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 PRIVATE = "my private words"
 
 

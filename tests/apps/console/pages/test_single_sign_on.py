@@ -23,7 +23,7 @@ from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store import audit_log, people
 from tallystick_gateway.store.logins import Login, Logins, Role
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = [pytest.mark.thorough]
 TEAMS = {
     "research": {"members": ["research"], "leads": ["leads"]},
     "listed": {"members": ["listed"], "creates_keys": False},

@@ -20,7 +20,7 @@ from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_ledger.state_rows import QuoteRow
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 # The last year whose 16 November is over, so that the ledger is never a year old.
 YEAR = (datetime.now(UTC) + timedelta(days=45, hours=18)).year - 1
 OCTOBER, NOVEMBER, DECEMBER = (f"{YEAR}-{month}" for month in (10, 11, 12))

@@ -14,7 +14,7 @@ from tallystick_gateway import Settings
 from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.problems import ProblemKind
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 LISTED = [
     {"id": "gpt-4o", "lifecycle_status": "generally-available"},
     {"id": "euro", "pricing": {"unit": "EUR", "per_tokens": 10**6, "input": "9", "output": "9"}},

@@ -25,7 +25,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.customers.call_history import CallHistory, history_views
 from tallystick_gateway.errors import ApiError
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 def as_lab(shop, lab, *arguments):

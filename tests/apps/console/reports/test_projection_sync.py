@@ -22,7 +22,7 @@ from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_gateway.problems import ProblemKind
 from tallystick_node.admin.key_backup import back_up_keys
 
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -73,8 +73,7 @@ def proxied(request, monkeypatch, tmp_path):
             nginx.terminate()
 
 
-@pytest.mark.thorough
-@pytest.mark.patient
+@pytest.mark.extended
 def test_links_forms_cookies_and_the_webhook_work_under_a_path(proxied):
     key, url = proxied.customer("ann"), proxied.origin
     proxied.call(key)

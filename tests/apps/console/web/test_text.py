@@ -61,6 +61,7 @@ def messages() -> set[str]:
     }
 
 
+@pytest.mark.thorough
 def test_translation_matches_the_messages_and_placeholders_in_use():
     with (text.PACKAGE / "locale" / "zh_CN.po").open("rb") as file:
         catalog = {each.id: each.string for each in read_po(file) if each.id}

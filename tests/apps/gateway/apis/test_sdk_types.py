@@ -21,6 +21,8 @@ from tallystick_gateway import Route
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.errors import ApiError
 
+pytestmark = pytest.mark.thorough
+
 TYPES = {
     "chat/completions": [chat_params.CompletionCreateParamsStreaming],
     "completions": [completion_create_params.CompletionCreateParamsStreaming],

@@ -65,6 +65,7 @@ async def test_upstream_errors_keep_their_meaning_and_leak_nothing(place, monkey
     assert SECRET not in caplog.text
 
 
+@pytest.mark.thorough
 async def test_a_response_that_is_not_http_leaks_no_secret(place, monkeypatch, caplog):
     async def garble(reader, writer):
         await reader.readuntil(b"\r\n\r\n")
@@ -82,6 +83,7 @@ async def test_a_response_that_is_not_http_leaks_no_secret(place, monkeypatch, c
     assert SECRET not in caplog.text + reply.text
 
 
+@pytest.mark.thorough
 async def test_gateway_token_cap_never_fails_a_valid_request(place):
     model = place.model
     async with Gateway(place.settings(AT_END)) as gateway:
@@ -103,6 +105,7 @@ async def test_gateway_token_cap_never_fails_a_valid_request(place):
         assert len(model.asked) == 1
 
 
+@pytest.mark.thorough
 async def test_a_cap_above_the_servers_maximum_is_lowered(place):
     place.model.status = 400
     place.model.refusal = error("max_tokens is too large: 1000. This model supports at most 512.")
@@ -168,6 +171,7 @@ async def test_a_slow_start_gets_keep_alives_and_then_errors_as_events(
     assert reply.text.index(keep_alive) < reply.text.index(failure)
 
 
+@pytest.mark.thorough
 async def test_a_full_journal_is_reported_and_serves_nothing_unrecorded(place, monkeypatch):
     def write(file, data):
         if os.fstat(file).st_ino == (place.directory / "journal").stat().st_ino:
@@ -210,6 +214,7 @@ async def test_health_reports_dead_upstreams(place):
         assert (ready.status, ready.json["upstreams"]) == expected
 
 
+@pytest.mark.thorough
 async def test_an_idle_gateway_is_not_ready_without_the_ledger(place, monkeypatch):
     monkeypatch.setattr(limits, "PROBE_EVERY_S", 0)
     async with Gateway(place.settings()) as gateway:
@@ -222,6 +227,7 @@ async def test_an_idle_gateway_is_not_ready_without_the_ledger(place, monkeypatc
         assert (reply.status, reply.json["ledger"]) == (503, "away")
 
 
+@pytest.mark.thorough
 def test_status_counters_start_at_zero():
     metrics = Metrics()
 

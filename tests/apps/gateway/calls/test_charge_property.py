@@ -20,6 +20,8 @@ from tokenizers import Tokenizer, models
 from tallystick import NameKind
 from tallystick_gateway import Gateway, limits
 
+pytestmark = pytest.mark.thorough
+
 WORDS = ["hello", "help", "shell", "a", "7", "é", "中文", "\n"]
 MERGES = [("l", "o"), ("l", "lo"), ("e", "llo"), ("h", "ello"), ("Ġ", "hello"), ("l", "p")]
 PATHS = ("chat/completions", "completions", "responses", "messages")
@@ -80,7 +82,7 @@ class Case:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.thorough)]
+    "seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.extended)]
 )
 async def test_truncated_or_split_stream_never_costs_more_than_the_full_response(
     place, monkeypatch, seeds

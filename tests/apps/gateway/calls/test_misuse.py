@@ -42,6 +42,7 @@ async def post(
         return answer.status, await answer.json()
 
 
+@pytest.mark.thorough
 async def test_oversized_request_gets_413_before_being_fully_read(place: Place) -> None:
     async with Gateway(place.settings(max_body_bytes=1_000)) as gateway:
         status, answer = await post(place, gateway, b"x" * 100_000)
@@ -97,6 +98,7 @@ async def test_usage_with_unknown_fields_is_still_charged(place: Place) -> None:
     assert place.earned == PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
 
+@pytest.mark.thorough
 async def test_response_in_small_chunks_is_not_truncated(place: Place) -> None:
     """The token cap sent upstream limits the response, not the number of chunks."""
     place.model.tokens, place.model.pieces, place.model.counts = 1_000, 4, "end"
@@ -110,6 +112,7 @@ async def test_response_in_small_chunks_is_not_truncated(place: Place) -> None:
     assert place.charged == [(PROMPT_TOKENS, 100, CaptureSource.PROVIDER_REPORTED)] * 2
 
 
+@pytest.mark.thorough
 async def test_malformed_upstream_response_is_free_and_affects_no_other_call(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         for raw in (
@@ -130,6 +133,7 @@ async def test_malformed_upstream_response_is_free_and_affects_no_other_call(pla
     assert [answer for _, answer, _ in place.charged] == [5]
 
 
+@pytest.mark.thorough
 async def test_calls_without_money_do_not_fill_the_log_of_the_ledger(place: Place) -> None:
     await leave_only(place, 10)
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -236,6 +240,7 @@ async def test_mid_stream_error_is_not_treated_as_completion(place: Place) -> No
     assert place.charged[0][1] == 1
 
 
+@pytest.mark.thorough
 async def test_prompts_and_responses_are_never_logged_or_stored(
     place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -35,6 +35,7 @@ async def test_non_streaming_response_is_assembled_with_its_cost(place: Place) -
     assert answer.tallystick["cost"] == "0.094 TOKEN"
 
 
+@pytest.mark.thorough
 async def test_receipt_header_is_omitted_until_the_receipt_arrives(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

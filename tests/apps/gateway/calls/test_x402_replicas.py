@@ -16,7 +16,7 @@ from x402.http.clients.httpx import x402HttpxClient
 
 from tallystick import AsyncClient, Client, Signer, X402Scheme
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 M = {"model": "m"}
 

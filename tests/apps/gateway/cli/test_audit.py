@@ -7,6 +7,8 @@ from tests.cli.commands.command_line import run  # noqa: F401 - fixtures
 from tallystick_gateway import ApiKeys
 from tallystick_gateway.store import customers
 
+pytestmark = pytest.mark.thorough
+
 # ruff: noqa: F811 - fixtures
 
 
@@ -16,7 +18,6 @@ def test_an_invitation_by_command_is_recorded(at):
     assert entry["actor"].startswith("command:")
 
 
-@pytest.mark.thorough
 def test_a_customer_gets_no_credit_for_a_name_in_the_address_book(at):
     at("hub", "gateway add-customer acme --managed")
     at("hub", "gateway add-customer stranger --managed")

@@ -19,6 +19,8 @@ from tallystick.base import blocking_calls as blocking
 from tallystick_gateway import ApiKeys, Restrictions, Settings, limits
 from tallystick_gateway import run as run_gateway
 
+pytestmark = pytest.mark.thorough
+
 Run = Callable[..., Any]
 
 
@@ -86,7 +88,6 @@ def test_a_gateway_sells_all_models_of_a_price_list(run: Run, tmp_path: Path) ->
     assert "below 100" in run("gateway discount acme 100", exit_code=2)["error"]["advice"]
 
 
-@pytest.mark.thorough
 def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None:
     run("gateway init --model m --upstream http://127.0.0.1:1/v1 -k shop")
     made = run("gateway new-key acme --account acme.usd", "--daily", "5 USD")
@@ -139,7 +140,6 @@ def test_command_errors_give_advice_and_copied_directory_is_detected(
         run_gateway(Settings.load(tmp_path / "copy"))
 
 
-@pytest.mark.thorough
 def test_a_new_daily_limit_keeps_its_time_zone(run: Run) -> None:
     run("zone make Asia/Shanghai --from 2020-01-01 --until 2040-01-01 -o zone.json")
     run("zone publish zone.json")
@@ -150,7 +150,6 @@ def test_a_new_daily_limit_keeps_its_time_zone(run: Run) -> None:
     assert (limit["zone_name"], limit["amount"]) == ("Asia/Shanghai", str(8 * 10**9))
 
 
-@pytest.mark.thorough
 def test_startup_waits_for_the_ledger(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,7 +34,7 @@ from tallystick_gateway.hub.joining import register_prices
 from tallystick_ledger.records import Account, AccountOperation
 
 __all__ = ["at", "run"]  # a fixture
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 OFFER = "--upstream http://127.0.0.1:1/v1 --model m --price"
 JOIN = f"gateway join ../hub/lab.invitation.json {OFFER}"
 AUTHORIZE = "gateway authorize ../hub/lab.invitation.json --daily"

@@ -12,7 +12,7 @@ from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.cli import commands
 from tallystick_gateway.cli.shared import SpendKeyFile
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 # ruff: noqa: F811 - fixtures
 AUTHORIZE = "gateway authorize ../hub/lab.invitation.json"

@@ -24,7 +24,7 @@ from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 ZONE = "Asia/Shanghai"
 # The small budgets bind first, and the team's limit stops the others.
 BUDGETS = {f"m{x}": 200_000 if x < 10 else 2_000_000 for x in range(20)}

@@ -62,6 +62,7 @@ async def test_a_persons_keys_pause_until_the_next_login(seller):
         assert not await IdlePeople(database, seller.settings).is_paused(ann.member_id)
 
 
+@pytest.mark.thorough
 @pytest.mark.asyncio
 async def test_a_duplicate_can_be_removed_and_the_issuer_replaced(seller):
     team, _ = await seller.team()

@@ -20,7 +20,7 @@ from tallystick_gateway.store.wanted import Change, Wanted
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_ledger.spec import limits as limit_rules
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
+pytestmark = [pytest.mark.asyncio, pytest.mark.extended]
 PAST, LATER = 946_684_800, 4_070_908_800
 
 

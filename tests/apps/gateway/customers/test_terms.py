@@ -291,6 +291,7 @@ async def test_replacing_a_leaked_key_ends_what_its_thief_can_know(seller):
         await service.add(team, [NewMember("late")], thief)
 
 
+@pytest.mark.thorough
 async def test_reused_name_changes_no_other_keys_history(seller):
     service, (team, _), (other, _) = seller.service, await seller.team(), await seller.team("other")
     await service.add(team, [NewMember(ANN, name="bot")])
@@ -337,6 +338,7 @@ async def test_budget_alert_counts_what_is_spent_and_not_what_is_held(seller):
     assert [x.details["keys"] for x in entries] == [[service.keys.payer(bob)[0]]]
 
 
+@pytest.mark.thorough
 async def test_address_book_gets_only_names_that_are_free(seller):
     (team, _), (other, _) = await seller.team(), await seller.team("other")
     for each in (team, replace(other, name="acme")):
@@ -357,6 +359,7 @@ async def test_leads_cannot_hide_that_a_leaked_key_made_their_keys(seller):
     assert await surviving_a_new_main_key(service, team) == []
 
 
+@pytest.mark.thorough
 async def test_the_name_of_a_revoked_copy_does_not_change_its_members_budget(seller):
     service, keys = seller.service, seller.service.keys
     team, _ = await seller.team()
@@ -367,6 +370,7 @@ async def test_the_name_of_a_revoked_copy_does_not_change_its_members_budget(sel
     assert (await seller.members(team))[ANN].budget["monthly"].amount == 500
 
 
+@pytest.mark.thorough
 async def test_the_name_of_a_revoked_copy_does_not_replace_its_members_spend_key(seller):
     team, owner = await unmanaged(seller, monthly=5_000)
     service, key = seller.service, SigningKey(b"x" * 32)
@@ -379,6 +383,7 @@ async def test_the_name_of_a_revoked_copy_does_not_replace_its_members_spend_key
     assert service.keys.get("bot") == before
 
 
+@pytest.mark.thorough
 async def test_an_ordinary_key_with_the_main_keys_name_does_not_set_the_teams_terms(seller):
     team, _ = await seller.team()
     await seller.service.revoke("acme")
@@ -409,6 +414,7 @@ async def test_a_copy_that_could_call_no_model_is_refused(seller):
     assert not keys.select(name="copy")
 
 
+@pytest.mark.thorough
 async def test_a_migrated_key_keeps_a_term_only_until_the_seller_sets_that_term(seller):
     keys, (team, _) = seller.service.keys, await seller.team()
     await seller.service.add(team, [NewMember("bot", name="bot")])
@@ -443,6 +449,7 @@ async def test_a_returning_member_gets_neither_the_leads_terms_nor_the_default_b
     assert (ann.key.models, ann.key.expires_at, ann.budget["total"].amount) == (("a",), LATER, 5)
 
 
+@pytest.mark.thorough
 async def test_an_attached_spend_key_must_stay_under_the_teams_limit(seller):
     team, owner = await unmanaged(seller, daily=500)
     service, client, key = seller.service, seller.service.client, SigningKey(b"x" * 32)

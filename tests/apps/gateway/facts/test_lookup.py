@@ -8,6 +8,8 @@ import pytest
 from tallystick.prices import data
 from tallystick_gateway.facts.lookup import FactLookup
 
+pytestmark = pytest.mark.thorough
+
 PROXY = "http://127.0.0.1:1/v1"
 NEW_YEAR_NS = 1_798_761_600 * 10**9  # 2027
 

@@ -7,6 +7,8 @@ from tallystick_gateway.errors import ApiError
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.prompt_limit import require_within_limit
 
+pytestmark = pytest.mark.thorough
+
 IMAGE = {"type": "image_url", "image_url": {"url": "data:image/png;base64,AAAA"}}
 
 

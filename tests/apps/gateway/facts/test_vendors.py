@@ -10,6 +10,8 @@ from tallystick_gateway.upstreams.discovery import sample
 from tallystick_gateway.upstreams.model_list import ServerStatus
 from tallystick_gateway.upstreams.server_check import read_status, warnings_of
 
+pytestmark = pytest.mark.thorough
+
 
 def route_to(vendor, key=KEY):
     return Route(upstream=vendor.url, max_output=4_096).with_secret(key, {})

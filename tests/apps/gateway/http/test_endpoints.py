@@ -12,6 +12,8 @@ from tallystick import NameKind
 from tallystick_gateway import ApiKeys, Gateway, Settings, limits
 from tallystick_gateway.settings import as_toml
 
+pytestmark = pytest.mark.thorough
+
 
 async def test_anthropics_sdk_works_with_a_base_url_and_a_key(place, monkeypatch):
     monkeypatch.setenv("MODEL_KEY", "of-the-provider")
@@ -75,7 +77,6 @@ async def test_cors_allows_only_configured_origins(place, origins, allowed):
     assert "x-tallystick-cost" in reply.headers["access-control-expose-headers"]
 
 
-@pytest.mark.thorough
 async def test_edited_prices_apply_without_a_restart(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RELOAD_EVERY_S", 0.01)
     caplog.set_level("INFO")

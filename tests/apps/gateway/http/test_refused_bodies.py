@@ -8,6 +8,8 @@ import pytest
 
 from tallystick_gateway import Gateway
 
+pytestmark = pytest.mark.thorough
+
 HEALTH = b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n"
 
 

@@ -41,7 +41,7 @@ from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_200), pytest.mark.extended]
 
 CUSTOMERS = 4
 TOKENS, PAUSED_AT = 12, 4

@@ -28,10 +28,11 @@ from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.limits import MAX_CARDS
 from tallystick_ledger.records import Card, Price, Reserve, head_fields
 
+pytestmark = pytest.mark.extended
+
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
 NOTICE_S = 100
 PRICE_KEY = SigningKey(b"\x55" * 32)
-thorough = pytest.mark.thorough
 
 
 class Seller:
@@ -143,7 +144,6 @@ async def new_customer(place: Place, number: int) -> str:
     return place.key_for(Payer(account, signer.principal, signer), f"customer-{number}")
 
 
-@pytest.mark.thorough
 async def test_records_per_call_do_not_depend_on_the_customers(place, seller, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CACHE_ENTRIES", 2)
     ann, bob, eve = [await new_customer(place, each) for each in range(3)]
@@ -161,7 +161,6 @@ async def test_records_per_call_do_not_depend_on_the_customers(place, seller, mo
         assert {await records(each) for each in (eve, ann, bob, eve)} == {6}
 
 
-@thorough
 async def test_a_changed_price_applies_at_once(seller):
     async with seller.run(a=1, b=1):
         await seller.wait()
@@ -175,7 +174,6 @@ async def test_a_changed_price_applies_at_once(seller):
         assert await seller.has_x402_offer()
 
 
-@thorough
 async def test_discounts_and_a_models_second_price_stay_with_quotes(place, seller):
     async with seller.run(a=1, a_fast=2):
         await seller.wait()
@@ -186,7 +184,6 @@ async def test_discounts_and_a_models_second_price_stay_with_quotes(place, selle
         assert await seller.call() == (0.5, "quote")
 
 
-@thorough
 async def test_other_workers_use_only_a_card_with_their_prices(seller):
     async with seller.run(a=1, b=1):
         await seller.wait()
@@ -197,7 +194,6 @@ async def test_other_workers_use_only_a_card_with_their_prices(seller):
     assert seller.cards_sent == published
 
 
-@thorough
 async def test_existing_gateways_opt_in_keep_their_cards_and_can_opt_out(seller):
     await seller.client.names.ensure(WITHDRAWAL_NAMES)
     steps = [(None, "quote"), (True, "card"), (None, "card"), (False, "quote"), (None, "quote")]
@@ -208,7 +204,6 @@ async def test_existing_gateways_opt_in_keep_their_cards_and_can_opt_out(seller)
             assert await seller.public() == ([factor] if source == "card" else [])
 
 
-@thorough
 async def test_a_withdrawal_without_its_names_asks_for_the_owner(place, seller, caplog):
     async with seller.run(a=1):
         await seller.wait()
@@ -221,7 +216,6 @@ async def test_a_withdrawal_without_its_names_asks_for_the_owner(place, seller, 
         assert await seller.public() == []
 
 
-@thorough
 async def test_the_sellers_own_card_is_neither_replaced_nor_hidden(seller, caplog):
     card = await seller.publish_by_hand(1)
     async with seller.run(a=1, a_by_card=None, b=1):
@@ -245,7 +239,6 @@ async def test_the_sellers_own_card_is_neither_replaced_nor_hidden(seller, caplo
         assert await seller.call() == (2, "card")
 
 
-@thorough
 async def test_a_route_that_loses_its_prices_is_never_unpriced(seller):
     async with seller.run(a=1, b=1):
         await seller.change(a=None, b=2)
@@ -257,7 +250,6 @@ async def test_a_route_that_loses_its_prices_is_never_unpriced(seller):
         assert (await seller.call(), await seller.public()) == ((3, "card"), [3])
 
 
-@thorough
 @pytest.mark.parametrize(("free", "public"), [(0, [1]), (limits.SPARE_CARDS, [])])
 async def test_quotes_take_over_at_the_cap_on_cards(seller, caplog, free, public):
     await seller.client.names.ensure(WITHDRAWAL_NAMES)
@@ -273,7 +265,6 @@ async def test_quotes_take_over_at_the_cap_on_cards(seller, caplog, free, public
         assert caplog.text.count("limit on rate cards") == 1
 
 
-@thorough
 async def test_cards_return_when_there_is_room_again(seller, monkeypatch):
     monkeypatch.setattr(limits, "SPARE_CARDS", MAX_CARDS - 2)
     async with seller.run(a=1):
@@ -284,7 +275,6 @@ async def test_cards_return_when_there_is_room_again(seller, monkeypatch):
         assert await seller.call() == (1, "card")
 
 
-@thorough
 async def test_a_card_whose_receipt_was_lost_is_still_replaced(seller, monkeypatch):
     publish = Cards.publish
 
@@ -301,7 +291,6 @@ async def test_a_card_whose_receipt_was_lost_is_still_replaced(seller, monkeypat
         assert (await seller.call(), await seller.public()) == ((2, "card"), [2])
 
 
-@thorough
 async def test_a_card_that_a_restore_has_lost_fails_no_call(place, seller):
     async with seller.run(a=1):
         await seller.wait()
@@ -314,7 +303,6 @@ async def test_a_card_that_a_restore_has_lost_fails_no_call(place, seller):
         assert await seller.call() == (1, "card")
 
 
-@thorough
 async def test_another_gateways_card_neither_prices_calls_nor_blocks_a_card(seller):
     await seller.publish_by_hand(1, marker=card_marker(b"another account"))
     async with seller.run(None, a=2):
@@ -325,7 +313,6 @@ async def test_another_gateways_card_neither_prices_calls_nor_blocks_a_card(sell
         assert (await seller.call(), await seller.public()) == ((2, "card"), [1, 2])
 
 
-@thorough
 async def test_a_marked_card_is_recognized_without_the_database(place, seller):
     account = place.market.payee_account
     await seller.client.names.ensure([card_marker(account)])
@@ -341,7 +328,6 @@ async def test_a_marked_card_is_recognized_without_the_database(place, seller):
         assert (await seller.call(), await seller.public()) == ((2, "card"), [2])
 
 
-@thorough
 async def test_a_card_in_another_unit_stays_the_newest(seller):
     await seller.client.units.create("EUR", 3, seller.owner, signer=OPERATOR)
     card = await seller.publish_by_hand(1, unit="EUR")
@@ -351,7 +337,6 @@ async def test_a_card_in_another_unit_stays_the_newest(seller):
         assert (await seller.client.cards.current(seller.owner, "a")).row.card == card
 
 
-@thorough
 async def test_a_kept_price_does_not_override_an_announced_card(seller):
     async with seller.run(a=1, b=1):
         await seller.publish_by_hand(3)

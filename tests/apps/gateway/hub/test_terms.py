@@ -23,7 +23,6 @@ from tallystick_gateway.upstreams.networks import network_of
 from tallystick_gateway.upstreams.server_check import check_server
 from tallystick_ledger.records import Reserve
 
-thorough = pytest.mark.thorough
 TWICE = {"input": 2_000, "output": 8_000}
 
 
@@ -33,7 +32,7 @@ async def eventually_served_by(guide, name):
             await asyncio.sleep(0.05)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_large_price_rise_gets_no_calls_until_the_hub_accepts_it(
     guide, monkeypatch, caplog
 ):
@@ -62,7 +61,7 @@ async def test_a_large_price_rise_gets_no_calls_until_the_hub_accepts_it(
         await guide.admin.accept_provider("nobody")
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("prices", "status"),
     [
@@ -82,7 +81,7 @@ async def test_no_meter_or_length_escapes_the_accepted_prices(guide, prices, sta
     assert (await guide.chat(provider="lab-a")).status == status
 
 
-@thorough
+@pytest.mark.extended
 async def test_dropping_a_discount_and_doubling_twice_are_price_rises(guide):
     a = guide.hub.labs["lab-a"]
     await guide.publish(a, {"input": 1_000, "cache_read": 100, "output": 4_000})
@@ -97,7 +96,7 @@ async def test_dropping_a_discount_and_doubling_twice_are_price_rises(guide):
         assert (await guide.chat(provider="lab-a")).status == status
 
 
-@thorough
+@pytest.mark.extended
 async def test_what_an_older_provider_offers_at_the_upgrade_is_accepted(guide):
     a, store = guide.hub.labs["lab-a"], ProviderStore(ApiKeys(guide.place.directory).database)
     await guide.publish(a, {"input": 9_000, "output": 9_000})
@@ -111,7 +110,7 @@ async def test_what_an_older_provider_offers_at_the_upgrade_is_accepted(guide):
     assert not store.all()[0].terms["is_inherited"]
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("stored", "settings", "limit"),
     [
@@ -135,7 +134,7 @@ async def test_an_older_provider_keeps_its_output_limit_unless_the_hub_sets_one(
     assert big.model.asked[-1].body["max_tokens"] == limit
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("where", ["route", "key"])
 async def test_a_route_and_an_api_key_can_have_a_price_ceiling(guide, where):
     ceiling = {"input": "1.9999999999999"}
@@ -154,7 +153,7 @@ async def test_a_route_and_an_api_key_can_have_a_price_ceiling(guide, where):
     assert (await guide.chat()).status == 400
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_chunk_that_exceeds_the_hold_is_neither_relayed_nor_paid(guide):
     model = guide.hub.labs["lab-a"].model
     model.prompt_tokens, model.words = 10, ("Good", " day", "x" * 100_000)
@@ -164,7 +163,7 @@ async def test_a_chunk_that_exceeds_the_hold_is_neither_relayed_nor_paid(guide):
     assert await guide.spent() == 10 * 1_000 + 2 * 4_000
 
 
-@thorough
+@pytest.mark.extended
 async def test_the_hub_bounds_the_output_limit_and_the_cost_of_a_call(guide):
     big = await guide.join("big", (990, 3_990), {"max_output": 10_000_000})
     assert (
@@ -183,7 +182,7 @@ async def test_the_hub_bounds_the_output_limit_and_the_cost_of_a_call(guide):
     assert "max_call_cost is 1.389 USD. max_tokens=13" in refused.text
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_host_name_that_moves_into_another_network_is_not_called(
     guide, monkeypatch, caplog
 ):

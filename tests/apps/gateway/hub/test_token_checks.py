@@ -27,7 +27,6 @@ from tallystick_gateway.upstreams.chat_template import ChatTemplate
 from tallystick_gateway.upstreams.estimates import new_tracker
 from tallystick_ledger.records import Capture
 
-thorough = pytest.mark.thorough
 HELLO_BOUND = max_prompt_tokens(
     CHAT.parse({"model": "m-small", "messages": HELLO}, {"m-small": ROUTE})
 )
@@ -59,7 +58,7 @@ def usage(prompt, output, **details):
 @pytest.mark.parametrize(
     ("path", "stream"),
     [
-        pytest.param(path, stream, marks=() if stream and "chat" in path else thorough)
+        pytest.param(path, stream, marks=() if stream and "chat" in path else pytest.mark.thorough)
         for path in BODIES
         for stream in (True, False)
     ],
@@ -88,7 +87,7 @@ async def test_the_hubs_own_server_is_still_trusted(place):
     assert place.charged == [(7, 100, CaptureSource.PROVIDER_REPORTED)]
 
 
-@thorough
+@pytest.mark.thorough
 async def test_a_server_side_system_prompt_is_paid_even_with_a_tiny_cap(place, hub):
     hub.labs["lab-a"].model.prompt_tokens = 1_000
     async with Gateway(settings(place)) as gateway:
@@ -96,7 +95,7 @@ async def test_a_server_side_system_prompt_is_paid_even_with_a_tiny_cap(place, h
     assert await hub.earned() == {"lab-a": 3 * 1_000 + 4}
 
 
-@thorough
+@pytest.mark.thorough
 async def test_the_journal_never_has_more_than_the_bounds(place, hub):
     model = hub.labs["lab-a"].model
     model.usage, model.stops_at = {"prompt_tokens": 60_000, "completion_tokens": 9_000}, 2
@@ -116,7 +115,7 @@ async def test_the_journal_never_has_more_than_the_bounds(place, hub):
         await call
 
 
-@thorough
+@pytest.mark.thorough
 async def test_a_lying_tokenize_endpoint_is_bounded_too(place, hub):
     model = hub.labs["lab-a"].model
     model.mode, model.counts, model.prompt_tokens = "vllm", "never", 65_000
@@ -186,7 +185,7 @@ def test_tool_calls_have_an_allowance_only_if_the_request_has_tools(tools, paid)
 
 
 @pytest.mark.parametrize(("stored", "route", "paid"), [(None, None, 90), (None, False, 79)])
-@thorough
+@pytest.mark.thorough
 async def test_an_older_provider_keeps_hidden_reasoning_with_a_warning(
     place, hub, caplog, stored, route, paid
 ):

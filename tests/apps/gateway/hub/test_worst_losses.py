@@ -108,7 +108,9 @@ async def test_a_provider_captures_a_hold_itself(guide, monkeypatch, refunds, fa
     await until(lambda: store.all()[0].is_removed)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(x, marks=pytest.mark.extended) for x in (2, 3))]
+)
 async def test_a_provider_combines_its_ways_to_cheat(guide, seed):
     a, rng, total = guide.hub.labs["lab-a"], random.Random(seed), 0
     await guide.start()

@@ -14,6 +14,8 @@ from tallystick_gateway.isolation.fairness import CpuBudget
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 
+pytestmark = pytest.mark.thorough
+
 
 async def connect(gateway, data=b""):
     reader, writer = await asyncio.open_connection("127.0.0.1", urlsplit(gateway.url).port)
@@ -90,7 +92,6 @@ async def test_expensive_requests_delay_only_their_sender(monkeypatch):
     eve.cancel()
 
 
-@pytest.mark.thorough
 async def test_quota_429_affects_only_the_principal_over_quota(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 1.5)
     market, eve = place.market, SigningKey(b"\x79" * 32)

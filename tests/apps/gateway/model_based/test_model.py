@@ -10,7 +10,7 @@ from tests.apps.gateway.model_based.operations import OPERATIONS, apply_to_some_
 from tests.apps.gateway.model_based.reference import PRICE_CEILING, SOON
 from tests.apps.gateway.model_based.sequence import Sequence
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -55,8 +55,7 @@ def test_reports_are_merged_by_urgency_and_those_of_another_release_are_skipped(
     assert [x.kind for x in list_problems(database)] == [outage.kind, ProblemKind.WEBHOOK_BEHIND]
 
 
-@pytest.mark.patient
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_problems_of_providers(place, monkeypatch):
     hub, lab = place.hub, place.hub.labs["lab-a"]
     store = ProviderStore(ApiKeys(hub.directory).database)
@@ -83,8 +82,7 @@ async def test_problems_of_providers(place, monkeypatch):
         await apply(place, problem)
 
 
-@pytest.mark.patient
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.usefixtures("quick_tests")
 async def test_further_problems_of_a_gateway(place, receiver, monkeypatch):
     monkeypatch.setattr(watchdog, "_PENDING_S", 0)

@@ -56,7 +56,7 @@ from tallystick_gateway.top_up.float_account import open_float
 from tallystick_ledger.time_zones import DAY_NS
 
 __all__ = ["database", "home", "place", "quick_checks", "server"]
-pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 async def until(check):

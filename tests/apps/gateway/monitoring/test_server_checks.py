@@ -26,7 +26,7 @@ from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.store import status
 
 __all__ = ["hub", "quick_tests", "receiver"]
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("quick_tests")]
+pytestmark = [pytest.mark.usefixtures("quick_tests"), pytest.mark.extended]
 POISON = [{"role": "user", "content": "poison"}]
 
 

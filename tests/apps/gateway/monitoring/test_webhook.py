@@ -39,8 +39,8 @@ def test_an_invalid_secret_is_refused(monkeypatch, secret):
         read_secret()
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 async def test_events_arrive_in_order_despite_a_receiver_that_is_down_and_a_kill(shop, receiver):
     webhook = Webhook(url=f"http://{receiver.address}/hook?token=hidden", events=("test.*",))
     settings = shop.settings.model_copy(update={"webhook": webhook, "console": None})
@@ -68,7 +68,7 @@ async def test_events_arrive_in_order_despite_a_receiver_that_is_down_and_a_kill
     assert len({x["data"]["id"] for x in receiver.attempts}) == 5
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @on_both
 async def test_one_of_two_replicas_sends_and_the_other_takes_over(database, receiver, monkeypatch):
     monkeypatch.setattr(limits, "WEBHOOK_POLL_S", 0.01)
@@ -95,8 +95,8 @@ async def test_one_of_two_replicas_sends_and_the_other_takes_over(database, rece
     assert [int(x["data"]["subject"]) for x in receiver.attempts] == [*range(40)]
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
     monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
     monkeypatch.setattr(limits, "WEBHOOK_POLL_S", 0.1)
@@ -141,8 +141,8 @@ async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
     assert receiver.of("inflated_counts") == [{"model": "m-small", "ratio": 1.5}] * 2  # both labs
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 async def test_a_members_budget_and_its_teams_are_reported(shop, receiver, monkeypatch):
     monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
     receiver.is_answering.set()
@@ -165,8 +165,8 @@ async def test_a_members_budget_and_its_teams_are_reported(shop, receiver, monke
     ]
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 async def test_a_team_without_its_main_key_is_reported_once(shop, receiver, monkeypatch):
     monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
     receiver.is_answering.set()

@@ -14,6 +14,8 @@ from tallystick_gateway.monitoring import expiry_scan, watchdog
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings import as_toml
 
+pytestmark = pytest.mark.thorough
+
 COST = 7 * INPUT + 5 * OUTPUT
 BAD_LINES = {
     "unregistered": 'prices = { input = "2000", output = "2000" }',
@@ -50,7 +52,6 @@ async def cost(place, gateway, model="m-small"):
     return place.earned - before
 
 
-@pytest.mark.thorough
 async def test_bad_routes_neither_stop_the_start_nor_freeze_prices(place, file, caplog):
     caplog.set_level("INFO")
     (place.directory / "empty").mkdir()
@@ -85,7 +86,6 @@ async def test_the_tag_latest_may_be_omitted_unless_that_names_another_model(pla
     assert place.model.asked[0].body["model"] == "a:latest"
 
 
-@pytest.mark.thorough
 async def test_each_problem_with_the_settings_has_a_cure(place, file, monkeypatch):
     monkeypatch.setattr(watchdog, "START_AFTER_S", 0)
     monkeypatch.setattr(expiry_scan, "EVERY_S", 0.05)

@@ -23,17 +23,17 @@ from tallystick_gateway.store.providers import ProviderStore
 
 __all__ = ["hub"]  # fixtures
 
-thorough = pytest.mark.thorough
 ERROR_WITH_TEXT = b'data: {"choices": [{"delta": {"content": "a"}, "finish_reason": "error"}]}\n\n'
 ERROR_EVENT = b'data: {"error": {"message": "boom", "code": 500}}\n\n'
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("is_on", "flags", "sent"),
     [
         (True, "01", True),
-        pytest.param(False, "01", False, marks=thorough),
-        pytest.param(True, "x", False, marks=thorough),
+        (False, "01", False),
+        (True, "x", False),
     ],
 )
 async def test_a_route_can_forward_the_trace_context(place, hub, is_on, flags, sent):
@@ -72,7 +72,7 @@ async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub
     [
         ({"breaks_after": 0}, True),
         *(
-            pytest.param(fault, stream, marks=thorough)
+            pytest.param(fault, stream, marks=pytest.mark.thorough)
             for fault, stream in [
                 ({"breaks_after": 0}, False),
                 ({"stops_at": 0}, True),
@@ -96,7 +96,7 @@ async def test_failure_before_the_first_token_falls_back_at_no_charge(place, hub
     assert (len(a.model.asked), await hub.earned(), place.held) == (1, {"lab-b": b.cost()}, 0)
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("path", ["chat/completions", "responses", "messages"])
 async def test_a_keep_alive_does_not_prevent_a_fallback(place, hub, monkeypatch, path):
     monkeypatch.setattr(limits, "KEEP_ALIVE_S", 0.1)
@@ -120,7 +120,7 @@ def _inner(event):
     return event.get("response", event)
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("fault", "status", "output"),
     [({"breaks_after": 2}, 200, 2), ({"tokens": 0}, 200, 0), ({"status": 400}, 400, None)],
@@ -140,7 +140,7 @@ async def test_no_fallback_after_a_token_an_orderly_end_or_a_bad_request(
     assert await hub.earned() == ({} if output is None else {"lab-a": a.cost(output)})
 
 
-@thorough
+@pytest.mark.extended
 async def test_fallback_stops_after_three_attempts(place, hub):
     await hub.join("lab-c", (1, 7))
     for lab in hub.labs.values():
@@ -152,7 +152,7 @@ async def test_fallback_stops_after_three_attempts(place, hub):
     assert (await hub.earned(), place.held) == ({}, 0)
 
 
-@thorough
+@pytest.mark.thorough
 async def test_the_upstreams_error_is_reported_if_no_other_can_be_paid(place, hub):
     a, b = hub.labs.values()
     a.model.status = 503
@@ -162,7 +162,7 @@ async def test_the_upstreams_error_is_reported_if_no_other_can_be_paid(place, hu
     assert place.held == 0
 
 
-@thorough
+@pytest.mark.extended
 async def test_only_failures_of_several_customers_make_a_provider_unhealthy(
     place, hub, monkeypatch
 ):
@@ -184,7 +184,7 @@ async def test_only_failures_of_several_customers_make_a_provider_unhealthy(
         assert served_by(await chat(place, gateway, dora)) == "lab-a"
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.usefixtures("hub")
 async def test_conversation_sticks_to_its_provider_while_the_cache_is_warm(place, monkeypatch):
     async with Gateway(settings(place)) as gateway:
@@ -194,7 +194,7 @@ async def test_conversation_sticks_to_its_provider_while_the_cache_is_warm(place
         assert served_by(await place.chat(gateway, messages=LATER)) == "lab-a"
 
 
-@thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("order", "expected"), [("priority", "default"), (["lab-b"], "lab-b"), ("latency", "lab-b")]
 )
@@ -206,7 +206,7 @@ async def test_a_route_can_choose_by_priority_or_latency(place, hub, order, expe
     assert served_by(replies[-1]) == expected
 
 
-@thorough
+@pytest.mark.thorough
 async def test_a_request_can_name_providers_a_region_and_a_ceiling(place, hub):
     async with Gateway(settings(place)) as gateway:
         for wish in (
@@ -251,7 +251,7 @@ async def test_a_key_is_never_served_outside_its_region(place, hub):
     assert {*a.model.probes, *place.model.probes} <= {"/v1/models"}
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_key_can_expire_and_have_models_providers_and_a_rate_limit(place, hub):
     async def outcomes(name, count=1, **restrictions):
         api_key, _ = await hub.customer(name, **restrictions)
@@ -275,7 +275,7 @@ async def test_a_key_can_expire_and_have_models_providers_and_a_rate_limit(place
                 pass
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_mandate_key_reaches_only_providers_with_a_mandate(place, hub):
     a, b = hub.labs.values()
     _, payer = await hub.customer("bob")
@@ -298,7 +298,7 @@ async def test_a_mandate_key_reaches_only_providers_with_a_mandate(place, hub):
     )
 
 
-@thorough
+@pytest.mark.extended
 async def test_an_x402_call_is_bound_to_the_provider_in_its_offer(place, hub, agent):  # noqa: F811
     a, b = hub.labs.values()
     claim = {"api_key": f"x402-{agent.signer.principal.hex()}"}
@@ -313,7 +313,7 @@ async def test_an_x402_call_is_bound_to_the_provider_in_its_offer(place, hub, ag
     assert (await hub.earned(), a.model.asked) == ({"lab-b": b.cost()}, [])
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_discount_that_cannot_apply_is_refused(place, hub):
     ApiKeys(place.directory).set_discount("ann", 5_000)
     async with Gateway(settings(place, own=True, prices=None)) as gateway:
@@ -328,7 +328,7 @@ async def test_a_discount_that_cannot_apply_is_refused(place, hub):
     assert await hub.earned() == {"lab-b": (hub.labs["lab-b"].cost() + 1) // 2}
 
 
-@thorough
+@pytest.mark.extended
 async def test_provider_with_a_revoked_key_is_skipped(place, hub, monkeypatch):
     monkeypatch.setattr(limits, "PROVIDER_CHECK_S", 0.05)
     a = hub.labs["lab-a"]
@@ -343,7 +343,7 @@ async def test_provider_with_a_revoked_key_is_skipped(place, hub, monkeypatch):
     assert (a.model.asked, place.held) == ([], 0)
 
 
-@thorough
+@pytest.mark.extended
 async def test_streams_finish_and_new_calls_get_503_without_the_database(place, hub):
     a = hub.labs["lab-a"]
     a.model.stops_at = 2
@@ -362,7 +362,7 @@ async def test_streams_finish_and_new_calls_get_503_without_the_database(place, 
     assert await hub.earned() == {"lab-a": a.cost()}
 
 
-@thorough
+@pytest.mark.thorough
 async def test_a_long_price_list_is_sold_by_a_card_at_the_same_prices(place, monkeypatch):
     monkeypatch.setattr(limits, "QUOTE_LINES", 2)
     models = [f"m-{number}" for number in range(66)]
@@ -381,7 +381,7 @@ async def test_a_long_price_list_is_sold_by_a_card_at_the_same_prices(place, mon
     assert any(place.sent(Reserve)[-1].terms.card)
 
 
-@thorough
+@pytest.mark.extended
 async def test_silence_after_the_headers_of_a_non_streaming_response_falls_back(place, hub):
     async def stall(reader, writer):
         await reader.readuntil(b"\r\n\r\n")
@@ -397,7 +397,7 @@ async def test_silence_after_the_headers_of_a_non_streaming_response_falls_back(
     assert (place.earned, [*await hub.earned()]) == (0, ["lab-a"])
 
 
-@thorough
+@pytest.mark.thorough
 @pytest.mark.parametrize("breaks_after", [0, None])
 async def test_a_provider_that_captures_a_hold_itself_is_removed(
     place, hub, monkeypatch, breaks_after
@@ -418,7 +418,7 @@ async def test_a_provider_that_captures_a_hold_itself_is_removed(
         assert served_by(await place.chat(gateway)) == "lab-b"
 
 
-@thorough
+@pytest.mark.thorough
 async def test_inflated_submeter_price_loses_routing_and_hold_growth_is_capped(place, hub):
     prices = {"input": "1", "output": "1", "reasoning": "900000"}
     await hub.join("bait", (0, 0), {"prices": prices})
@@ -431,7 +431,7 @@ async def test_inflated_submeter_price_loses_routing_and_hold_growth_is_capped(p
     assert (await hub.earned())["lab-a"] == limits.MAX_HOLD_FACTOR * first
 
 
-@thorough
+@pytest.mark.thorough
 async def test_a_frozen_provider_gets_no_holds(place, hub):
     a = hub.labs["lab-a"]
     await hub.client.accounts.freeze(a.file.account_id, signer=a.owner)
@@ -440,7 +440,7 @@ async def test_a_frozen_provider_gets_no_holds(place, hub):
     assert len(place.sent(Reserve)) == 1
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_forwarded_provider_field_reaches_only_upstreams_that_read_it(place, hub):
     async with Gateway(settings(place, own=True, fields=["provider"])) as gateway:
         assert served_by(await place.chat(gateway, provider={"zdr": True})) == "default"
@@ -448,7 +448,7 @@ async def test_a_forwarded_provider_field_reaches_only_upstreams_that_read_it(pl
     assert place.model.asked[0].body["provider"] == {"zdr": True}
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_ledger_outage_during_a_fallback_is_reported_as_such(place, hub, monkeypatch):
     a = hub.labs["lab-a"].model
     a.stops_at = 0
@@ -461,7 +461,7 @@ async def test_a_ledger_outage_during_a_fallback_is_reported_as_such(place, hub,
         assert (await running).error == (503, "payments_unavailable")
 
 
-@thorough
+@pytest.mark.extended
 async def test_workers_share_conversation_affinity(place):
     databases = [AsyncDatabase(ApiKeys(place.directory).database, is_shared=True) for _ in range(2)]
     first, second = map(Conversations, databases)
@@ -476,7 +476,7 @@ async def test_workers_share_conversation_affinity(place):
         each.close()
 
 
-@thorough
+@pytest.mark.extended
 async def test_one_denied_read_does_not_remove_a_provider(place, hub, monkeypatch):
     get, denied = Accounts.get, []
 
@@ -491,7 +491,7 @@ async def test_one_denied_read_does_not_remove_a_provider(place, hub, monkeypatc
         assert (served_by(await place.chat(gateway)), len(denied)) == ("lab-a", 1)
 
 
-@thorough
+@pytest.mark.extended
 async def test_a_worker_with_an_old_key_does_not_remove_the_new_one(place, hub):
     members, old = ProviderStore(ApiKeys(place.directory).database), hub.labs["lab-a"].file
     new = old.model_copy(update={"meter_key": "1" * 64})

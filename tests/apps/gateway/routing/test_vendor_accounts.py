@@ -13,6 +13,8 @@ from tallystick_gateway import Gateway, Route
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.calls.relay import Relay
 
+pytestmark = pytest.mark.thorough
+
 NO_CREDIT = {"type": "invalid_request_error", "message": "Your credit balance is too low."}
 ROUTE = Route(upstream="http://127.0.0.1/v1", max_output=9)
 
@@ -52,7 +54,6 @@ def test_an_error_that_quotes_a_billing_tool_is_about_the_request():
     assert upstream_error(ROUTE, "m", body, 400).is_about_request
 
 
-@pytest.mark.thorough
 async def test_an_empty_account_causes_a_fallback_in_each_api(place, caplog):
     async with (
         fake_model.running() as empty,

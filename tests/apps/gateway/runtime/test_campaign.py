@@ -24,7 +24,7 @@ from tallystick import AsyncClient, HoldId, Signer, TallystickError
 from tallystick_cluster.manage import kill_node, start_node
 from tallystick_gateway.settings import FILE_NAME
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 STREAMS = int(os.environ.get("GATEWAY_STREAMS", "24"))  # across both gateways
 LATE = STREAMS // 4  # streams that start as the nodes are killed

@@ -56,6 +56,7 @@ def is_listening(worker: psutil.Process) -> bool:
     return sum(each.status == psutil.CONN_LISTEN for each in worker.net_connections()) > 1
 
 
+@pytest.mark.extended
 async def test_metrics_add_up_over_workers_and_do_not_fall_after_a_kill(shop: Shop) -> None:
     await shop.create()
     async with replica(shop.directory) as gateway:
@@ -77,6 +78,7 @@ async def test_metrics_add_up_over_workers_and_do_not_fall_after_a_kill(shop: Sh
         assert await shop.spent() == 5 * cost(5) + cost(3)
 
 
+@pytest.mark.extended
 async def test_a_restart_with_fewer_workers_charges_all_journals(shop: Shop) -> None:
     await shop.create()
     async with replica(shop.directory) as gateway, each_worker(gateway) as sessions:
@@ -90,6 +92,7 @@ async def test_a_restart_with_fewer_workers_charges_all_journals(shop: Shop) -> 
     assert [each.name for each in shop.directory.glob("journal*")] == ["journal"]
 
 
+@pytest.mark.unforked
 async def test_sigterm_lets_the_streams_of_all_workers_finish(shop: Shop) -> None:
     await shop.create()
     shop.edit("unit =", f"stop_after_s = {TIMEOUT_S}\nunit =")
@@ -107,6 +110,7 @@ async def test_sigterm_lets_the_streams_of_all_workers_finish(shop: Shop) -> Non
     assert await shop.spent() == 2 * cost(5)
 
 
+@pytest.mark.extended
 async def test_a_bad_setting_is_reported_once_by_several_workers(shop: Shop) -> None:
     await shop.create()
     shop.edit("max_output =", 'secret_variable = "UNSET_IN_THE_TESTS"\nmax_output =')
@@ -161,6 +165,7 @@ async def check_price_change(shop: Shop, _: Replica, sessions: list[aiohttp.Clie
                 await asyncio.sleep(0.3)
 
 
+@pytest.mark.extended
 async def test_a_gateway_moves_to_postgresql_and_is_restored_with_a_new_secret(
     shop: Shop, server: PostgreSQL, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -198,6 +203,7 @@ async def test_a_gateway_moves_to_postgresql_and_is_restored_with_a_new_secret(
     assert [each.name for each in shop.directory.glob("*backup*")] == ["backup.db"]
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("database")
 async def test_a_replica_starts_with_the_settings_that_changed_while_it_was_stopped(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
@@ -216,6 +222,7 @@ async def test_a_replica_starts_with_the_settings_that_changed_while_it_was_stop
         replicas.prepare(second)
 
 
+@pytest.mark.extended
 async def test_a_wrong_password_or_secret_is_reported_without_its_value(
     shop: Shop, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,8 @@ from tallystick_gateway.selling.name_owner import NameOwner
 from tallystick_gateway.store import name_owner
 from tallystick_ledger.records import Reserve
 
+pytestmark = pytest.mark.thorough
+
 NEW = NameKind.MODEL, "m-new"
 
 
@@ -24,7 +26,6 @@ async def model_of_a_call(place, settings):
     return place.sent(Reserve)[-1].terms.model
 
 
-@pytest.mark.thorough
 async def test_only_the_sellers_names_count_and_then_the_name_owners(place, settings):
     market, names = place.market, place.market.client.names
     await names.register(*NEW, signer=market.payer)
@@ -38,7 +39,6 @@ async def test_only_the_sellers_names_count_and_then_the_name_owners(place, sett
     assert await model_of_a_call(place, settings) == sellers.id
 
 
-@pytest.mark.thorough
 async def test_concurrent_workers_agree_on_a_name(place, settings):
     database = ApiKeys(place.directory).database
     owners = [NameOwner(place.market.client, database, settings) for _ in range(3)]

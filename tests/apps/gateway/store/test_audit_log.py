@@ -59,6 +59,7 @@ def test_an_entry_is_committed_with_its_change_or_not_at_all(store, caplog):
     assert "key.revoked ann by seller:a\\nb" in caplog.text
 
 
+@pytest.mark.extended
 def test_a_reused_name_leaves_the_trace_of_both_keys(store):
     old = keys(store).revoke("ann")
     keys(store).make("ann", PAYER)
@@ -70,6 +71,7 @@ def test_a_reused_name_leaves_the_trace_of_both_keys(store):
     ]
 
 
+@pytest.mark.extended
 def test_search_finds_any_text_and_pages_in_both_directions(store):
     for number in range(3):
         audit_log.notify(store, "note", "\0\ud800", "", text="模型 100%\0\ud800", n=number)
@@ -79,6 +81,7 @@ def test_search_finds_any_text_and_pages_in_both_directions(store):
     assert audit_log.page(store, 9, after=second.number) == [third]
 
 
+@pytest.mark.extended
 def test_concurrent_notifications_are_recorded_once_and_without_gaps(store):
     with ThreadPoolExecutor(4) as threads:
         new = threads.map(lambda x: audit_log.notify(store, "a", "b", str(x // 4)), range(24))
@@ -86,6 +89,7 @@ def test_concurrent_notifications_are_recorded_once_and_without_gaps(store):
     assert audit_log.verify(store) == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("statements", "problem"),
     [
@@ -105,6 +109,7 @@ def test_tampering_is_noticed_also_after_more_entries(store, statements, problem
         audit_log.notify(store, "later", "", "")
 
 
+@pytest.mark.extended
 def test_an_export_only_grows_and_shows_a_log_that_was_emptied(store, tmp_path):
     count = run(store, "export-audit-log", file := tmp_path / "log.jsonl")["added"]
     sql(store, "DELETE FROM audit_log", "DELETE FROM audit_cursors")
@@ -119,6 +124,7 @@ def test_an_export_only_grows_and_shows_a_log_that_was_emptied(store, tmp_path):
         assert file.read_bytes() == wrong.encode("latin-1")
 
 
+@pytest.mark.extended
 def test_the_log_survives_a_rotation_of_the_secret(store, monkeypatch):
     before = [*audit_log.entries(store)]
     monkeypatch.setenv(OLD_SECRET_VARIABLE, SECRET)
@@ -171,6 +177,7 @@ def test_revocations_since_the_backup_are_repeated_once(store, tmp_path, monkeyp
     assert keys(new).payer(renewed)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "states", [["paused"], ["paused", ""], ["paused", "", "paused"], ["closed"]]
 )
@@ -185,6 +192,7 @@ def test_a_customer_gets_its_last_state_again(store, tmp_path, monkeypatch, stat
     assert keys(new).get("ann").is_paused == (states[-1] == "paused")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("pauses", [[True], [True, False]])
 def test_a_provider_is_paused_again_unless_it_was_resumed(store, tmp_path, monkeypatch, pauses):
     ProviderStore(store).add(LAB, {"prices": {}, "networks": {}})
@@ -197,6 +205,7 @@ def test_a_provider_is_paused_again_unless_it_was_resumed(store, tmp_path, monke
     assert ProviderStore(new).all()[0].terms.get("is_paused", False) == pauses[-1]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("changes", "left"), [([[]], []), ([[], ["codes"]], ["codes"]), ([["invitations"]], [])]
 )
@@ -211,6 +220,7 @@ def test_sign_up_is_turned_off_again_but_never_on(store, tmp_path, monkeypatch, 
     assert sign_ups.allowed(new) == left
 
 
+@pytest.mark.extended
 def test_an_address_in_capitals_ends_the_logins_from_single_sign_on(store):
     logins = Logins(store)
     cookie = logins.start(Login(Role.SELLER, "", "ann@example.com"))
@@ -218,6 +228,7 @@ def test_an_address_in_capitals_ends_the_logins_from_single_sign_on(store):
     assert logins.resume(cookie) is None
 
 
+@pytest.mark.extended
 def test_a_persons_logins_end_alone_and_again_after_the_database_goes_back(store, tmp_path):
     logins, (li, bo) = Logins(store), (Login(Role.SELLER, "", x) for x in ("li", "bo"))
     assert logins.redeem_link(logins.create_link("", li).partition("#")[2]) == li
@@ -233,6 +244,7 @@ def test_a_persons_logins_end_alone_and_again_after_the_database_goes_back(store
     assert [*map(logins.resume, cookies)] == [None, bo]
 
 
+@pytest.mark.extended
 def test_a_malformed_revocation_changes_nothing(store, tmp_path):
     entry = dict(audit_log.page(store, 1)[0])
     good = entry | {"id": "a" * 32, "action": "codes.revoked", "subject": "batch"}
@@ -252,6 +264,7 @@ def test_a_bad_token_is_refused(store, name, scopes):
     assert len(AdminTokens(store).all()) == 1
 
 
+@pytest.mark.extended
 def test_only_one_sender_has_the_lease(store, monkeypatch):
     assert (outbox.claim(store, "a"), outbox.claim(store, "b")) == (0, None)
     outbox.update(store, "a", number=2)

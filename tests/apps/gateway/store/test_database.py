@@ -127,6 +127,7 @@ def test_an_invalid_database_is_reported_without_its_password(tmp_path, monkeypa
     assert "hunter2" not in str(caught.value)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("was_adopted", [False, True])
 def test_a_restore_refuses_another_programs_table(tmp_path, was_adopted):
     back_up(Database(tmp_path / "old"), tmp_path / "backup")

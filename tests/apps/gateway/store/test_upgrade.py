@@ -90,6 +90,7 @@ def copies(old):
     return sorted(old.directory.glob("*before-upgrade-*"))
 
 
+@pytest.mark.extended
 @on_both
 @from_both_releases
 def test_a_backup_migrates_nothing_and_an_upgrade_saves_a_copy(old, tmp_path):
@@ -200,6 +201,7 @@ def test_a_failed_upgrade_changes_nothing(old, monkeypatch):
     assert_whole(SECRETS, reopen(old))
 
 
+@pytest.mark.extended
 @on_both
 def test_a_killed_upgrade_changes_nothing(old, repository_root):
     command = [sys.executable, "-m", "tests.apps.gateway.store.killed_upgrade", old.directory, "40"]
@@ -239,6 +241,7 @@ def test_a_replica_does_not_upgrade_by_itself(old):
         reopen(old)
 
 
+@pytest.mark.extended
 @on_both
 @from_both_releases
 def test_only_the_operator_upgrades_a_second_time(old, version, tmp_path):

@@ -312,6 +312,7 @@ async def test_a_new_key_or_float_credits_nothing_twice(shop: Shop, monkeypatch)
     assert (await top_ups.verify(), await shop.balance(ann)) == (0, 3 * USD)
 
 
+@pytest.mark.thorough
 @on_both
 async def test_verify_repays_only_credits_lost_in_a_restore(shop: Shop, monkeypatch):
     monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 1)

@@ -22,7 +22,7 @@ from tallystick_gateway.store.schema import CREDITS, WITHDRAWALS
 from tallystick_gateway.top_up import debits as debit_service
 from tallystick_gateway.top_up.debits import Debits
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def logged(shop: Shop, action: str = "customer.debited") -> list[tuple[str, int]]:
@@ -52,7 +52,7 @@ async def legacy_debit(shop: Shop, team, debit_id: str, amount: int, age_s=0, *,
         shop.database.put(change, WITHDRAWALS, [row], envelope=b"" if is_sent else envelope)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @on_both
 async def test_concurrent_requests_take_the_money_once(shop: Shop):
     team = await shop.team("acme", 100)
@@ -62,7 +62,7 @@ async def test_concurrent_requests_take_the_money_once(shop: Shop):
     assert len(shop.database.rows(CREDITS)) == 1  # which an older replica would pay
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("has_float", [True, False])
 async def test_a_gateway_completes_interrupted_debits(shop: Shop, monkeypatch, has_float):
     sent, unsent, old = [await shop.team(name, 100) for name in ("sent", "unsent", "old")]
@@ -87,8 +87,8 @@ async def test_a_gateway_completes_interrupted_debits(shop: Shop, monkeypatch, h
     assert await available(shop, sent, unsent, old) == [70, 80, 100]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("case", ["old nodes", "long ago"])
-@pytest.mark.thorough
 async def test_a_restored_database_reports_what_was_moved(shop: Shop, tmp_path, monkeypatch, case):
     async def unknown_rpc(*_, **__):
         raise ProtocolError("UNIMPLEMENTED")
@@ -114,8 +114,8 @@ async def test_a_restored_database_reports_what_was_moved(shop: Shop, tmp_path, 
         assert await available(shop, team) == [500]
 
 
+@pytest.mark.extended
 @on_both
-@pytest.mark.thorough
 async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     top_ups, withdraw = shop.top_ups, shop.customers.withdraw
     kept, disputed, old = [await shop.team(x, 50) for x in ("kept", "disputed", "old")]
@@ -162,7 +162,7 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     assert [top_ups.read_amount(x["shortfall"]) for x in listed["unsettled_debits"]] == [30, 9, 3]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_lost_partial_chargeback_takes_no_more_than_it_did(shop: Shop):
     team = await shop.team("acme", 5)
     async with shop.losing_records():
@@ -183,7 +183,7 @@ async def test_a_lost_credit_reveals_its_debit_without_a_new_epoch(shop: Shop):
     assert (await shop.top_ups.retry_pending(), await available(shop, team)) == (1, [0])
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_lost_debit_waits_for_its_credit_and_delays_later_debits(shop: Shop):
     team, old = await shop.team("acme", 1), await shop.team("old", 50)
     withdraw = shop.customers.withdraw

@@ -26,8 +26,8 @@ def test_reference_lists_every_setting(repository_root: Path):
     assert names <= {*re.findall(r"[`.](\w+)[`\]]", page)}
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 @pytest.mark.usefixtures("cluster_directory")
 def test_guide_commands_run(run: Run, page: str):
     said = {}

@@ -19,7 +19,7 @@ from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up import TopUps, float_account, service
 from tallystick_gateway.top_up.float_account import FloatHistory
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def flood(shop: Shop, account: bytes, count: int) -> None:

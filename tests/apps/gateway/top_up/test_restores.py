@@ -29,7 +29,7 @@ from tallystick_gateway.store.audit_log import LOST_CHANGE
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import RETURN
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def allow_registering(shop: Shop) -> None:

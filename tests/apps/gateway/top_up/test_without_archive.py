@@ -22,7 +22,7 @@ from tallystick_gateway.top_up import float_account
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.backups.files import Backup
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture

@@ -5,20 +5,17 @@ from aiohttp import web
 
 from tallystick_gateway import Gateway, limits
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.mark.parametrize(
     ("closed", "start", "window_s", "statuses", "connections"),
     [
         ({2}, b"", 60, [200, 200], [0, 0, 2]),
-        *(
-            pytest.param(*each, marks=pytest.mark.thorough)
-            for each in (
-                ({2, 3}, b"", 60, [200, 502], [0, 0, 2]),  # only once
-                ({1}, b"", 60, [502, 200], [0, 1]),  # a new connection
-                ({2}, b"", 0, [200, 502], [0, 0]),  # too late
-                ({2}, b"HTTP/1.1 200 OK\r\nServer: x\r\n", 60, [200, 502], [0, 0]),
-            )
-        ),
+        ({2, 3}, b"", 60, [200, 502], [0, 0, 2]),  # only once
+        ({1}, b"", 60, [502, 200], [0, 1]),  # a new connection
+        ({2}, b"", 0, [200, 502], [0, 0]),  # too late
+        ({2}, b"HTTP/1.1 200 OK\r\nServer: x\r\n", 60, [200, 502], [0, 0]),
     ],
 )
 async def test_only_a_stale_connection_is_retried(

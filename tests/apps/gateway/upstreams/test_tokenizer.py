@@ -21,6 +21,8 @@ from tallystick_gateway.upstreams.estimates import size_prompt
 from tallystick_gateway.upstreams.tokenizer import Tokenizer as RouteTokenizer
 from tallystick_ledger.records import Reserve
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["folder"]  # fixtures
 
 ROUTE = Route(upstream="http://127.0.0.1:1/v1", max_output=10, image_tokens=50)
@@ -95,7 +97,6 @@ async def test_requests_without_messages_are_counted_too(folder: Path) -> None:
         assert least <= size - limits.TEMPLATE_TEXT_TOKENS < 9 * least
 
 
-@pytest.mark.thorough
 async def test_tokenizer_loads_by_hugging_face_name(tmp_path: Path) -> None:
     """The tokenizer comes from huggingface.co and has the usual chat template tokens."""
     name = "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -141,7 +142,6 @@ async def test_unloadable_tokenizer_prevents_startup(
         await Gateway(settings).__aenter__()
 
 
-@pytest.mark.thorough
 def test_the_download_library_sends_no_telemetry(folder: Path) -> None:
     program = (
         "from pathlib import Path\n"

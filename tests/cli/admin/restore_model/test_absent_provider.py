@@ -15,7 +15,7 @@ from tallystick_node.backups.files import Backup
 from tallystick_node.backups.restore import restore_node
 from tallystick_node.consensus.stale_replica import may_vote_again
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 PAY = "issue alice.usd 1 USD -k alice"
 

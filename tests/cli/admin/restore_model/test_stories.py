@@ -8,13 +8,14 @@ from tests.cli.admin.restore_model.paper_world import PaperWorld
 from tests.cli.admin.restore_model.real_world import RealWorld
 from tests.cli.admin.restore_model.story import Story
 
+pytestmark = pytest.mark.thorough
+
 SITUATIONS = {"join", "abandoned join", "removal", "absent", "attesting", "other end"}
 SITUATIONS |= {"replaced", "late signer", "loss"}
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(1_200)
-@pytest.mark.parametrize("seed_count", [40, 600])
+@pytest.mark.parametrize("seed_count", [40, pytest.param(600, marks=pytest.mark.extended)])
 def test_the_promised_parties_restore_twice(seed_count):
     seen = Counter()
     for seed in range(seed_count):
@@ -29,8 +30,8 @@ def test_the_promised_parties_restore_twice(seed_count):
     assert seen.keys() == SITUATIONS
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
-@pytest.mark.thorough
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_the_promised_parties_restore_real_nodes(tmp_path, seed):

@@ -1,0 +1,54 @@
+"""Divides tests among xdist's workers.
+
+Importing and collecting is a large part of the quick tier's time. So each worker gets a fixed share
+of the folders, and collects nothing else.
+
+In the slow suites, every worker collects all tests, and takes one module at a time. Modules that
+start nodes come first, because they take longest.
+"""
+
+from pathlib import Path
+from typing import Final
+
+import pytest
+from tests import tiers
+from xdist.remote import Producer
+from xdist.scheduler import EachScheduling, LoadFileScheduling
+
+# All other folders are one more share. The shares take about the same time.
+_SHARES: Final = (("apps",), ("cli", "client", "cluster"))
+_TESTS: Final = Path(__file__).resolve().parent
+
+
+class _ShareScheduling(EachScheduling):
+    """Lets each worker run what it has collected."""
+
+    def schedule(self) -> None:
+        session = self.config.pluginmanager.get_plugin("session")
+        session.testscollected = sum(map(len, self.node2collection.values()))
+        super().schedule()
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> object:
+    return (_ShareScheduling if _uses_shares(config) else LoadFileScheduling)(config, log)
+
+
+def _uses_shares(config: pytest.Config) -> bool:
+    return config.option.markexpr == tiers.QUICK and not config.option.file_or_dir
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leaves out the shares of the other workers."""
+    is_worker = hasattr(config, "workerinput")
+    if not (is_worker and _uses_shares(config) and collection_path.parent == _TESTS):
+        return None
+    shares = (number for number, each in enumerate(_SHARES) if collection_path.name in each)
+    number = int(config.workerinput["workerid"].removeprefix("gw"))
+    count = config.workerinput["workercount"]
+    return next(shares, len(_SHARES)) % count != number or None
+
+
+@pytest.hookimpl(trylast=True)  # after the selection
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    with_nodes = {item.path for item in items if item.get_closest_marker("cluster")}
+    items.sort(key=lambda item: (item.path not in with_nodes, str(item.path)))
