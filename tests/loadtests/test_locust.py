@@ -32,11 +32,18 @@ def _locust(root: Path) -> tuple[str, ...]:
     return ("-m", "locust", "-f", str(root / "loadtests/locustfile.py"), "--headless")
 
 
-def test_swarm_command_starts_and_load_tests_its_own_cluster(tmp_path: Path) -> None:
-    done = _run(tmp_path, *SWARM, "run", "--users", "8", "--seconds", "2", "--json")
+@pytest.mark.parametrize(
+    ("options", "nodes"),
+    [
+        pytest.param(["--nodes=1", "--user-rate=20"], 1, id="small"),
+        pytest.param([], 3, id="default", marks=pytest.mark.extended),
+    ],
+)
+def test_swarm_command_starts_and_load_tests_its_own_cluster(tmp_path, options, nodes):
+    done = _run(tmp_path, *SWARM, "run", "--users", "8", "--seconds", "2", "--json", *options)
     assert done.returncode == 0, done.stderr
     figures = json.loads(done.stdout)
-    assert figures["nodes"] == 3
+    assert figures["nodes"] == nodes
     assert set(figures["by_name"]) == {
         "transfer",
         "bulk",

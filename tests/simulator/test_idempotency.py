@@ -53,7 +53,6 @@ async def auditor_of(payers):
     return ts.Signer(key, payers.operator.principal)
 
 
-@pytest.mark.thorough
 @simulated
 async def test_each_method_tells_a_repeat_from_another_request(payers):
     for name, pay in payers.keyed.items():
@@ -72,8 +71,8 @@ async def test_each_method_tells_a_repeat_from_another_request(payers):
 
 
 @pytest.mark.filterwarnings("ignore::tallystick.AmbiguousKeyWarning")
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_spellings_that_collide_are_invalid_arguments(payers):
     pay = payers.keyed["transfer"]
     await pay(5, idempotency_key="1_23")
@@ -86,6 +85,7 @@ async def test_spellings_that_collide_are_invalid_arguments(payers):
     await raised(ts.InvalidArgument, both, "Rows 0 and 1")
 
 
+@pytest.mark.thorough
 @simulated
 async def test_a_hold_is_replayed_as_it_is_now_until_it_ends(payers):
     simulation = payers.simulation
@@ -111,8 +111,8 @@ async def test_a_hold_is_replayed_as_it_is_now_until_it_ends(payers):
     await raised(ts.ReferenceUsed, reserve(100, idempotency_key="b"), "hold has ended")
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_a_channel_is_replayed_only_with_its_voucher_key(payers):
     options = {"add_key": True, "idempotency_key": "a", "replay": True}
     start = partial(payers.client.channels.open, *payers.accounts, 100, **options)
@@ -141,6 +141,7 @@ async def test_only_the_principal_and_auditors_find_a_record(payers):
     await raised(ts.InvalidArgument, find(key, ts.Kind.CAPTURE), "Invalid kind")
 
 
+@pytest.mark.thorough
 @simulated
 async def test_one_node_cannot_decide_a_lookup(payers):
     pay, ask = partial(payers.keyed["transfer"], 5, idempotency_key="a"), KeyFinder._ask
@@ -186,8 +187,8 @@ async def test_one_node_cannot_decide_a_lookup(payers):
         assert {x.status for x in (await payers.client.resolve(error)).rows} == {row.status}
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_not_found_never_covers_a_forgotten_key(payers):
     simulation = payers.simulation
     receipt = await payers.keyed["transfer"](5, idempotency_key="a")
@@ -200,8 +201,8 @@ async def test_not_found_never_covers_a_forgotten_key(payers):
         await payers.operator.send(ReferenceWindow(400 * DAY_NS, 1_000))
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_a_key_is_used_even_if_the_archive_is_unreachable(payers):
     simulation = payers.simulation
     await payers.operator.send(ReferenceWindow(400 * DAY_NS, 1_000))
@@ -245,8 +246,8 @@ async def test_a_batch_with_keys_can_run_again(payers):
         await raised(ts.InvalidArgument, atomic(idempotency_keys=keys))
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_a_list_is_checked_first_and_an_iterator_stays_lazy(payers):
     client, stored = payers.client, payers.seal(1, FUNDS)
     await raised(ts.InvalidArgument, client.submit_many([stored, b"invalid"]))
@@ -283,8 +284,8 @@ async def test_resolve_decides_on_an_idle_ledger_and_never_pays(payers):
     assert (await client.resolve(stored)).presence is ts.Presence.NEVER
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_an_auditor_resolves_an_envelope_without_knowing_its_principal(payers):
     simulation = payers.simulation
     stored, lost = payers.seal(1), payers.seal(2)
@@ -315,8 +316,8 @@ async def test_an_unknown_outcome_is_retryable_only_if_a_repeat_pays_nothing(pay
         assert error.retryable
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_an_error_that_leaves_a_holds_block_is_not_retryable(payers):
     async def serve():
         async with payers.client.holds.reserve(*payers.accounts, 9, payee=payers.payee) as hold:
@@ -326,8 +327,8 @@ async def test_an_error_that_leaves_a_holds_block_is_not_retryable(payers):
     assert not (await raised(ts.ConnectionFailed, serve())).retryable
 
 
-@simulated
 @pytest.mark.thorough
+@simulated
 async def test_one_node_cannot_report_another_envelope_under_the_id(payers):
     ask, liar = Node.ask, ""
 

@@ -320,7 +320,6 @@ async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     assert await until(items) == [(lost.hex(), "7.00 CNY")]
 
 
-@pytest.mark.thorough
 async def test_refunds_reach_the_payer_once_and_proportionally(scene):
     north = scene.north.client
 

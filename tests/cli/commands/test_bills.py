@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.cli.commands.command_line import Run, cluster, market, run
+from tests.cli.commands.command_line import Run, at_once, cluster, market, run
 
 from tallystick import CaptureSource, Client, parse_usage
 from tallystick.errors import InvalidArgument
@@ -13,7 +13,7 @@ from tallystick_cli.support.cited_records import find_record
 from tallystick_cli.support.model_name_cache import FILE_NAME, cached_usage, look_up_usage
 from tallystick_cli.support.options import session
 
-__all__ = ["cluster", "market", "run"]  # fixtures
+__all__ = ["at_once", "cluster", "market", "run"]  # fixtures
 
 PRICES = {"input_cost_per_token": 1.5e-6, "output_cost_per_token": 6e-6}
 BOOK = {"m-large": {"litellm_provider": "acme", "mode": "chat", **PRICES}}
@@ -112,6 +112,23 @@ def test_unknown_provider_is_named_in_the_error(charged: str) -> None:
         listing = client.cards.compare("input=1", providers=["shop"])
     with pytest.raises(InvalidArgument, match="No provider has registered the name 'shop'"):
         listing.cheapest()
+
+
+@pytest.mark.usefixtures("at_once")
+def test_reprice_keeps_the_tier_unless_it_names_another(run: Run) -> None:
+    doubled = {f"{name}_priority": 2 * price for name, price in PRICES.items()}
+    Path("book.json").write_text(json.dumps({"m-large": BOOK["m-large"] | doubled}))
+
+    def run_json(line: str) -> dict:
+        return run(*line.split(), "--json").json
+
+    (card,) = run_json("card publish --from book.json --provider acme --in 0 -k bob")["cards"]
+    terms = f"--card {card['card']} --model m-large --tier priority --tier standard"
+    hold = run_json(f"reserve till shop 0.01 USD {terms} -k alice")["hold"]
+    paid = run_json(f"capture {hold} --usage output=40 --tier priority --final -k bob")
+    reprice = "reprice", str(paid["receipt"]["sequence"]), "--usage", "output=30", "-k", "bob"
+    assert "now costs 0.00036 USD" in run(*reprice).out
+    assert "now costs 0.00018 USD" in run(*reprice, "--tier", "standard").out
 
 
 @pytest.fixture

@@ -381,6 +381,7 @@ def test_interactive_signing_requires_the_correct_fingerprint(
     assert not cluster.ledger.state.orders
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_scripted_signing_needs_two_nodes_or_the_fingerprint(
     run: Run, cluster: FakeCluster, tmp_path: Path

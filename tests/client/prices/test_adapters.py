@@ -385,3 +385,19 @@ def test_arbitrary_body_is_parsed_or_raises_a_typed_error(usage: Body, nulls: bo
 def test_dialect_detection_rejects_non_object_body() -> None:
     with pytest.raises(UsageRefused):
         detect({"usageMetadata": []})
+
+
+@pytest.mark.parametrize("kind", ["compaction", "advisor_message"])
+def test_all_tokens_of_an_extra_iteration_are_charged(kind):
+    message = {"input_tokens": 10, "output_tokens": 20}
+    extra = {
+        "input_tokens": 100,
+        "output_tokens": 200,
+        "cache_read_input_tokens": 300,
+        "cache_creation_input_tokens": 900,
+        "cache_creation": {"ephemeral_5m_input_tokens": 400, "ephemeral_1h_input_tokens": 500},
+    }
+    body = chat(**message, iterations=[extra | {"type": kind}, message | {"type": "message"}])
+    reading = read_usage(body, Dialect.ANTHROPIC)
+    expected = "input=110,output=220,cache_read=300,cache_write_5m=400,cache_write_1h=500"
+    assert reading.usage == parse_usage(expected)

@@ -101,6 +101,7 @@ def test_litellm_base_prices_are_imported_exactly_or_reported(litellm: PriceCata
     assert compared > 5_000
 
 
+@pytest.mark.thorough
 def test_every_litellm_price_field_is_imported_or_reported(litellm: PriceCatalog) -> None:
     """Every field that looks like a price has a card line or a report item."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
@@ -119,6 +120,7 @@ def test_every_litellm_price_field_is_imported_or_reported(litellm: PriceCatalog
     assert not missing
 
 
+@pytest.mark.thorough
 def test_outliers_are_flagged_and_zeros_refused(litellm: PriceCatalog) -> None:
     flagged = [item for item in litellm.report.items if item.reason is Reason.OUTLIER_HIGH]
     assert max(int(item.became) for item in flagged) == 9_710_000_000_000
@@ -367,6 +369,7 @@ def test_models_are_found_by_catalog_match_rules(genai: PriceCatalog) -> None:
             genai.find(provider, model)
 
 
+@pytest.mark.thorough
 def test_every_offer_has_a_price_or_a_reason_for_having_none(litellm: PriceCatalog) -> None:
     offers = list(litellm.offers(Usage({Meter.INPUT: 1_000, Meter.OUTPUT: 100}), MONDAY))
     refused = [each for each in offers if isinstance(each, Unpriced)]

@@ -93,6 +93,7 @@ async def test_unique_reference_cannot_be_reused(market: Market) -> None:
     assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 10
 
 
+@pytest.mark.thorough
 async def test_bulk_spreads_over_envelopes_and_reports_each_refusal(market: Market) -> None:
     count = 8_190 + 10
     amounts = array("Q", [1] * count)

@@ -10,7 +10,7 @@ from tests.client.statements.reconciling import RECONCILE, found, hub
 from tallystick import SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.off_ledger.quotes import make_quote
-from tallystick_ledger.records import CaptureSource, NameKind, Price, QuoteLine, Scope
+from tallystick_ledger.records import CaptureSource, NameKind, Price, QuoteLine, Scope, ServedUsage
 
 __all__ = ["cluster", "hub", "market", "run"]
 
@@ -210,6 +210,7 @@ def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
     assert found(run(*RECONCILE, "--json")) == expected
 
 
+@pytest.mark.thorough
 def test_few_completed_streams_count_as_stopped_unless_the_hub_waits_for_usage(hub, run):
     completed = {"status": 200, "events": 50, "output": 50, "min_output_tokens": 5}
     estimate(hub, completed)
@@ -222,6 +223,7 @@ def test_few_completed_streams_count_as_stopped_unless_the_hub_waits_for_usage(h
     assert verdict(run, "--wait-for-usage") == (1, "NOT RECONCILED: 1 underpaid, 3 stopped.")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("prompts", "missing"), [([100], 0), ([100, 100], 100_000), ([101], 101_000)]
 )
@@ -247,6 +249,7 @@ def test_a_line_without_counts_hides_neither_other_lines_nor_a_stream(hub, run):
     assert verdict(run) == (1, "NOT RECONCILED: 2 unpaid, 1 underpaid.")
 
 
+@pytest.mark.thorough
 def test_only_a_bounded_number_of_short_test_calls_is_free(hub, run):
     hub.call()
     for _ in range(101):
@@ -324,3 +327,16 @@ def test_log_text_is_escaped_and_input_errors_are_explained(hub, run):
     ):
         ran = run("reconcile", *wrong.split())
         assert (ran.exit_code, "cannot be read" in ran.err) == (2, False), wrong
+
+
+def test_no_commission_is_due_on_money_that_was_returned_in_any_way(hub, run):
+    refunded, disputed, repriced = (hub.call() for _ in range(3))
+    hub.provider.payments.refund(refunded, 10_000)
+    hub.customer.disputes.open(disputed, 50_000)
+    hub.provider.disputes.answer(disputed, 20_000)
+    usage, price = ServedUsage(lines=((hub.meters["input"], 100),)), 100 * PRICES["input"]
+    hub.provider.payments.reprice(
+        repriced, price, card=hub.terms.card, model=hub.model, usage=usage
+    )
+    kept = 130_000 + 120_000 + price
+    assert run(*RECONCILE, "--json").json["commission"]["due"] == str(kept * 2 // 100)

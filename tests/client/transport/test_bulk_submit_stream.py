@@ -65,6 +65,7 @@ async def test_send_blocks_when_the_stream_window_is_full(market: Market) -> Non
     assert await balance(market) == limits.STREAM_WINDOW + 1
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "manner",
     [

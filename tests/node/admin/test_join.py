@@ -36,6 +36,8 @@ from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY, NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Path:

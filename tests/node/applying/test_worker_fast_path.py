@@ -34,6 +34,8 @@ from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
 from tallystick_node.writing.verify import Verifier
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[Store]:

@@ -10,7 +10,7 @@ import pytest_asyncio
 from tests.node.access_tools import NOBODY, PAID, Refused, World, world_in
 from tests.node.store_tools import lacks_old_log
 
-from tallystick import LimitOf, Presence, RecordRefused, Signer, SigningKey
+from tallystick import HistoryFilter, LimitOf, Outcome, Presence, RecordRefused, Signer, SigningKey
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import TimestampNs, node_principal, operator_principal
 from tallystick_ledger.records import Kind, Scope, Transfer
@@ -598,3 +598,18 @@ async def test_writing_needs_no_token(world: World) -> None:
     assert int.from_bytes(answer.outcomes[:2], "little") == 0
     info = await world.client.resolve(envelope)
     assert info.presence is Presence.FOUND
+
+
+async def test_a_mandates_history_is_readable_only_by_its_parties(world: World) -> None:
+    client, alice, bob = world.client, world.alice, world.bob
+    terms = alice.account, bob.principal, 5
+    given = await client.mandates.give(*terms, expires_in_s=600, signer=alice.owner)
+    await client.mandates.end(given.id, signer=alice.owner)
+    await client.mandates.give(
+        alice.account, world.stranger.principal, 5, expires_in_s=600, signer=alice.owner
+    )
+    kinds = Kind.MANDATE_END, Kind.MANDATE
+    wanted = HistoryFilter(kinds, Outcome.EXECUTED, since_ns=given.receipt.timestamp_ns)
+    for reader, expected in ((bob, [*kinds]), (world.stranger, [])):
+        history = client.history(alice.account, wanted=wanted, signer=reader.owner)
+        assert [each.kind async for each in history] == expected

@@ -16,7 +16,7 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.failed_requests import FailedRequest
 from tallystick_gateway.store.providers import ProviderStore
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.thorough
 PRIVATE = "my private words"
 
 
@@ -179,6 +179,7 @@ def test_a_statement_has_a_line_for_each_price_of_a_day(shop):
     assert sum(steps(line[3]) for line in lines) == steps(total[3]) == sum(costs)
 
 
+@pytest.mark.extended
 def test_a_statement_adds_up_while_calls_go_on(shop):
     key = shop.customer("busy", money=10**9)
     shop.call(key)

@@ -16,8 +16,6 @@ from tallystick_gateway.billing.holds import Holds
 
 __all__ = ["agent"]  # a fixture
 
-pytestmark = pytest.mark.thorough
-
 
 def quotas(used):
     return Quotas(*(Quota(used, 10**9) if x.type is Quota else 0 for x in fields(Quotas)))
@@ -31,6 +29,7 @@ async def test_no_hold_is_placed_for_a_key_or_an_x402_payment(place, agent, monk
     assert not place.sent(Reserve)
 
 
+@pytest.mark.thorough
 async def test_a_nodes_refusal_of_a_mandated_hold_is_no_outage(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 1.5)
     monkeypatch.setattr(limits, "PROBE_DEADLINE_S", 60)
@@ -47,6 +46,7 @@ async def test_a_nodes_refusal_of_a_mandated_hold_is_no_outage(place, monkeypatc
     assert "does not answer" not in caplog.text
 
 
+@pytest.mark.thorough
 async def test_a_call_that_is_cancelled_during_the_check_leaves_no_hold(place, monkeypatch):
     reserve, cancelled, journals = Holds._reserve, asyncio.Event(), []
 

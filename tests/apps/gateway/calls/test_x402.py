@@ -37,7 +37,6 @@ from tallystick_ledger.records import Capture, Release, Reserve
 
 __all__ = ["agent"]  # fixtures
 
-pytestmark = pytest.mark.thorough
 
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
@@ -52,6 +51,7 @@ async def gateway(place: Place) -> AsyncIterator[Gateway]:
         yield gateway
 
 
+@pytest.mark.thorough
 async def test_an_agent_pays_for_a_stream(place: Place, agent: Agent, gateway: Gateway) -> None:
     async with agent.models(gateway) as client:
         stream = await client.chat.completions.create(**ASKED, stream=True)
@@ -63,6 +63,7 @@ async def test_an_agent_pays_for_a_stream(place: Place, agent: Agent, gateway: G
     assert (place.earned, await agent.balance()) == (COST, 100_000 - COST)
 
 
+@pytest.mark.thorough
 async def test_guide_example_runs(
     agent: Agent, gateway: Gateway, repository_root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -80,6 +81,7 @@ async def test_guide_example_runs(
     assert answer.choices[0].message.content == "w0 w1 w2 w3 w4 "
 
 
+@pytest.mark.thorough
 async def test_identified_agent_pays_the_route_prices(place: Place, agent: Agent) -> None:
     """This includes a model that is on no card. Another customer's quote is never used."""
     expensive = {"prices": {"input": "4000", "output": "16000"}}
@@ -98,6 +100,7 @@ async def test_identified_agent_pays_the_route_prices(place: Place, agent: Agent
     assert any(terms.quote)
 
 
+@pytest.mark.thorough
 async def test_payment_response_identifies_hold_and_payer(agent: Agent, gateway: Gateway) -> None:
     _, headers, answer = await post(gateway, await agent.pay(gateway))
     paid = decode_payment_response_header(headers["PAYMENT-RESPONSE"])
@@ -117,6 +120,7 @@ async def test_one_payment_sent_many_times_at_once_is_served_once(
     assert await agent.balance() == 100_000 - COST
 
 
+@pytest.mark.thorough
 async def test_payment_cannot_be_replayed_after_a_restart(place: Place, agent: Agent) -> None:
     async with Gateway(place.settings(x402=True)) as gateway:
         payment = await agent.pay(gateway)
@@ -127,6 +131,7 @@ async def test_payment_cannot_be_replayed_after_a_restart(place: Place, agent: A
     assert len(place.model.asked) == 1
 
 
+@pytest.mark.thorough
 async def test_payment_already_submitted_by_the_agent_is_accepted_once(
     agent: Agent, gateway: Gateway
 ) -> None:
@@ -138,6 +143,7 @@ async def test_payment_already_submitted_by_the_agent_is_accepted_once(
     assert (await post(gateway, payment))[0] == 402
 
 
+@pytest.mark.thorough
 async def test_hold_is_released_if_the_ledger_response_is_lost(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -185,6 +191,7 @@ async def test_payment_that_differs_from_the_offer_is_rejected(
     assert await agent.balance() == 100_000  # the payment was never submitted
 
 
+@pytest.mark.thorough
 async def test_expired_payment_is_rejected(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -229,6 +236,7 @@ async def test_payment_with_another_principals_hold_is_rejected(
     assert not place.sent(Release)
 
 
+@pytest.mark.thorough
 async def test_agent_without_funds_gets_402_insufficient_funds(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:
@@ -240,6 +248,7 @@ async def test_agent_without_funds_gets_402_insufficient_funds(
     assert (caught.value.status_code, caught.value.code) == (402, "insufficient_funds")
 
 
+@pytest.mark.thorough
 async def test_payment_with_an_unregistered_key_is_rejected(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:
@@ -249,12 +258,14 @@ async def test_payment_with_an_unregistered_key_is_rejected(
     assert not place.model.asked
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("payment", ["x", "e30=", "W10=", "bnVsbA==", "eyJwYXlsb2FkIjp7fX0="])
 async def test_malformed_payment_header_gets_400(gateway: Gateway, payment: str) -> None:
     status, _, answer = await post(gateway, payment)
     assert (status, answer["error"]["code"]) == (400, "invalid_payment")
 
 
+@pytest.mark.thorough
 async def test_a_client_signs_no_offer_in_another_unit(agent: Agent, gateway: Gateway) -> None:
     """The client's one-dollar limit would mean something else in another unit."""
     for change in ({"asset": "07" * 16}, {"network": "tally:" + "07" * 16}, {"amount": "1001"}):
@@ -262,6 +273,7 @@ async def test_a_client_signs_no_offer_in_another_unit(agent: Agent, gateway: Ga
             await agent.pay(gateway, lambda offer, new=change: offer.model_copy(update=new))
 
 
+@pytest.mark.thorough
 async def test_agent_falls_back_to_x402_when_its_api_key_has_no_funds(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:
@@ -274,11 +286,13 @@ async def test_agent_falls_back_to_x402_when_its_api_key_has_no_funds(
     assert await agent.balance() == 100_000 - COST
 
 
+@pytest.mark.thorough
 async def test_caller_without_a_key_gets_401_unless_x402_is_enabled(place: Place) -> None:
     async with Gateway(place.settings()) as gateway:
         assert (await post(gateway))[0] == 401
 
 
+@pytest.mark.thorough
 async def test_disconnected_agent_pays_for_generated_tokens(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:

@@ -19,7 +19,7 @@ from tallystick_gateway.calls.named_member import named_member
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import ApiError, NotFound, Rejected
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
+pytestmark = pytest.mark.asyncio
 ANN, BEN = "ann@example.com", "本"
 
 
@@ -52,6 +52,7 @@ def last_payer(seller) -> str:
     return seller.service.keys.select(tag=tag)[0].name
 
 
+@pytest.mark.thorough
 async def test_the_members_budget_and_the_teams_limit_apply(seller, team):
     async with Gateway(seller.settings) as gateway:
         assert await first_refusal(seller, gateway, "Ann@Example.com") == (402, "limit_reached")
@@ -68,6 +69,7 @@ async def test_the_members_budget_and_the_teams_limit_apply(seller, team):
         assert error == (403, "unknown_member")
 
 
+@pytest.mark.thorough
 async def test_one_member_cannot_take_all_of_the_front_ends_slots(seller):
     place, settings = seller.place, seller.settings.model_copy(update={"max_calls_each": 2})
     place.model.stops_at = 0
@@ -96,6 +98,7 @@ async def test_only_a_member_of_the_team_can_be_named(seller):
         assert last_payer(seller) == "ben"
 
 
+@pytest.mark.thorough
 async def test_only_the_chosen_source_counts_and_only_for_the_marked_key(seller):
     keys = seller.service.keys
     key = await mark(seller, "webui", "header:X-User")
@@ -112,6 +115,7 @@ async def test_only_the_chosen_source_counts_and_only_for_the_marked_key(seller)
         named_member(key.acts_for, CHAT, {}, [(b"x-user", b"ann"), (b"x-user", b"ben")])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("name", "expired"), [("webui", "invalid_api_key"), ("ben", "member_expired")]
 )
@@ -128,6 +132,7 @@ async def test_the_terms_of_both_keys_apply(seller, name, expired):
                 assert (await seller.place.chat(gateway, user=ANN, max_tokens=1)).status == 200
 
 
+@pytest.mark.thorough
 async def test_a_key_never_has_both_the_mark_and_a_budget(seller, team):
     service = seller.service
     for refused in (
@@ -153,6 +158,7 @@ async def test_a_key_never_has_both_the_mark_and_a_budget(seller, team):
     assert found["ben"] in [("user", []), ("", ["daily"])]
 
 
+@pytest.mark.thorough
 async def test_who_may_mark_which_key(seller):
     keys = seller.service.keys
     await seller.team("other")
@@ -168,6 +174,7 @@ async def test_who_may_mark_which_key(seller):
             await mark(seller, "ben", source)
 
 
+@pytest.mark.thorough
 async def test_litellm_charges_the_named_member(hook, seller, team):  # noqa: F811
     async with running(hook, seller.place) as proxy:
         with pytest.raises(hook.Refusal, match="Name one member"):

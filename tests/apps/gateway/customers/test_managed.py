@@ -13,7 +13,7 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.top_up.debits import Debits
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
+pytestmark = pytest.mark.asyncio
 
 
 def crash(*_, **__):
@@ -30,6 +30,7 @@ def lose_database(seller, backup=None) -> None:
     seller.service = Customers(old.client, ApiKeys(directory), seller.settings)
 
 
+@pytest.mark.thorough
 async def test_names_in_any_script(seller):
     assert split_name("Müller & Söhne GmbH") == ("muller-sohne-gmbh", "Müller & Söhne GmbH")
     assert split_name("ann@example.com")[0] == "ann-example-com"
@@ -45,6 +46,7 @@ async def test_names_in_any_script(seller):
         await seller.team("far", zone="Mars")
 
 
+@pytest.mark.thorough
 async def test_seller_replaces_a_revoked_key_and_pauses(seller):
     service, (team, _) = seller.service, await seller.team()
     await service.revoke("acme")
@@ -59,6 +61,7 @@ async def test_seller_replaces_a_revoked_key_and_pauses(seller):
         assert (name, (await seller.chat(gateway, key)).status) == ("acme", 200)
 
 
+@pytest.mark.thorough
 async def test_withdrawals_happen_once_across_a_crash_and_a_restore(seller, monkeypatch, tmp_path):
     service, (team, _) = seller.service, await seller.team(money=1_000, limit={"daily": 1})
     maintenance.back_up(service.database, tmp_path / "backup")
@@ -78,6 +81,7 @@ async def test_withdrawals_happen_once_across_a_crash_and_a_restore(seller, monk
     assert seller.place.earned == 1_000
 
 
+@pytest.mark.thorough
 async def test_closing_returns_the_credit_and_can_be_repeated(seller, monkeypatch):
     service, (team, key) = seller.service, await seller.team(money=1_000)
     with monkeypatch.context() as patch:
@@ -115,6 +119,7 @@ async def test_takeover_leaves_only_the_customers_owner_key(seller, monkeypatch)
         assert (await seller.chat(gateway, key)).status == 200
 
 
+@pytest.mark.thorough
 async def test_recovery_after_the_database_and_its_secret_are_lost(seller, tmp_path):
     custody.export_seed(seller.service.database, file := tmp_path / "custody.txt")
     teams = [(await seller.team(f"c{x}", x * 100, limit={"monthly": 999}))[0] for x in range(4)]
@@ -135,6 +140,7 @@ async def test_recovery_after_the_database_and_its_secret_are_lost(seller, tmp_p
         custody.read_seed(file)
 
 
+@pytest.mark.thorough
 async def test_restore_gives_no_registered_index_to_a_new_customer(seller, tmp_path):
     await seller.team("first")
     maintenance.back_up(seller.service.database, tmp_path / "backup")
@@ -147,6 +153,7 @@ async def test_restore_gives_no_registered_index_to_a_new_customer(seller, tmp_p
     assert (await seller.service.account(new)).available == 0
 
 
+@pytest.mark.thorough
 async def test_new_seed_revokes_all_that_a_thief_has(seller):
     service, client = seller.service, seller.service.client
     (team, _), (taken, _) = await seller.team(), await seller.team("taken")
@@ -164,6 +171,7 @@ async def test_new_seed_revokes_all_that_a_thief_has(seller):
     assert await seller.used(team, "ann") == seller.place.earned
 
 
+@pytest.mark.thorough
 async def test_replaced_seed_cannot_derive_the_team_key(seller):
     """The team key outlives rotations and takeovers, and can spend up to the team's limit."""
     service, client = seller.service, seller.service.client
@@ -175,6 +183,7 @@ async def test_replaced_seed_cannot_derive_the_team_key(seller):
         await client.payments.transfer(team.id, seller.settings.account, 1, signer=thief)
 
 
+@pytest.mark.thorough
 async def test_crash_leaves_no_second_team_key(seller, monkeypatch):
     service, client = seller.service, seller.service.client
     team, _ = await seller.team()
@@ -189,6 +198,7 @@ async def test_crash_leaves_no_second_team_key(seller, monkeypatch):
     assert len(await client.keys(signer=owner)) == len(before) + 1
 
 
+@pytest.mark.thorough
 async def test_repeated_replacement_of_the_seed_leaves_no_gap(seller, monkeypatch):
     monkeypatch.setattr(custody, "_READS_AT_ONCE", 1)
     teams = [(await seller.team(f"c{x}"))[0] for x in range(3)]
@@ -199,6 +209,7 @@ async def test_repeated_replacement_of_the_seed_leaves_no_gap(seller, monkeypatc
     assert {x.account for x, _ in found} == {x.account for x in teams}
 
 
+@pytest.mark.thorough
 async def test_backup_from_before_a_theft_gets_the_new_seed_and_keys(seller, tmp_path):
     _, key = await seller.team()
     maintenance.back_up(seller.service.database, tmp_path / "backup")
@@ -213,6 +224,7 @@ async def test_backup_from_before_a_theft_gets_the_new_seed_and_keys(seller, tmp
         assert (await seller.chat(gateway, key)).status == 200
 
 
+@pytest.mark.thorough
 async def test_seed_that_recovers_nobody_is_not_used_for_new_customers(seller):
     assert await custody.recover(seller.service, b"s" * 32, gap=2) == []
     new, _ = await seller.team()
@@ -222,6 +234,7 @@ async def test_seed_that_recovers_nobody_is_not_used_for_new_customers(seller):
     assert custody.needs_copy(seller.service.database)
 
 
+@pytest.mark.thorough
 async def test_chargeback_does_not_draw_on_the_credit_limit(seller):
     team, _ = await seller.team(money=100)
     market = seller.place.market
@@ -229,6 +242,7 @@ async def test_chargeback_does_not_draw_on_the_credit_limit(seller):
     assert (await seller.service.withdraw(team, CHARGEBACK, "c-1", 300)).amount == 100
 
 
+@pytest.mark.thorough
 async def test_customer_that_buys_on_credit_is_recovered(seller, tmp_path):
     custody.export_seed(seller.service.database, file := tmp_path / "custody.txt")
     (team, _), market = await seller.team(money=0), seller.place.market
@@ -238,6 +252,7 @@ async def test_customer_that_buys_on_credit_is_recovered(seller, tmp_path):
     assert found.account == team.account
 
 
+@pytest.mark.thorough
 async def test_new_main_key_works_after_a_restore_has_undone_a_revocation(seller, tmp_path):
     service, (team, _) = seller.service, await seller.team()
     maintenance.back_up(service.database, tmp_path / "backup")
@@ -248,6 +263,7 @@ async def test_new_main_key_works_after_a_restore_has_undone_a_revocation(seller
         assert (name, (await seller.chat(gateway, key)).status) == ("acme", 200)
 
 
+@pytest.mark.thorough
 async def test_account_that_is_out_of_reach_is_not_reported_as_closed(seller, tmp_path):
     service, (team, _) = seller.service, await seller.team()
     maintenance.back_up(service.database, tmp_path / "backup")
@@ -260,6 +276,7 @@ async def test_account_that_is_out_of_reach_is_not_reported_as_closed(seller, tm
     assert not (await seller.service.approve_takeover(team, code)).is_managed
 
 
+@pytest.mark.thorough
 async def test_closing_waits_for_the_answer_to_a_dispute(seller):
     service, (team, key) = seller.service, await seller.team()
     async with Gateway(seller.settings) as gateway:

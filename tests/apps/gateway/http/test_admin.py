@@ -105,6 +105,16 @@ def test_the_documented_description_is_current(repository_root: Path):
     assert json.loads(documented) == openapi.describe(), "Run `python docs/generate.py`."
 
 
+def test_each_route_has_the_scope_of_what_it_reads_or_changes():
+    custody = {f"POST /customers/{{name}}/{each}" for each in ("close", "debits", "takeover")}
+    subjects = {"keys": "customers", "invitations": "customers", "audit-log": "audit"}
+    assert custody <= BY_LINE.keys()
+    for line, route in BY_LINE.items():
+        resource = line.split("/")[1]
+        subject = "custody" if line in custody else subjects.get(resource, resource)
+        assert route.scope == f"{subject}:{'read' if route.method == 'GET' else 'write'}", line
+
+
 def test_a_replaced_secret_keeps_its_released_schema_name():
     """Generated clients name their classes after the schemas."""
     paths = openapi.describe()["paths"]

@@ -22,6 +22,8 @@ from tallystick_gateway.routing.server_state import (
 from tallystick_gateway.routing.tally import Failure
 from tallystick_gateway.server_faults import ServerFault as Fault
 
+pytestmark = pytest.mark.thorough
+
 CHAT, RESPONSES = CallForm("chat/completions", False), CallForm("responses", True)
 OWN_CAP, ADDED_CAP = Cap(100), Cap(32_768, is_added=True)
 PASS, DAY_S = Answered(None, is_billed=True), 86_400

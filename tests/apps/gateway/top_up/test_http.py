@@ -25,7 +25,7 @@ from tallystick_gateway.store.payments import PaymentBacklog, backlog
 from tallystick_gateway.top_up import stripe_webhook
 from tallystick_gateway.top_up.stripe_webhook import receive
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = pytest.mark.cluster
 
 SECRET, TOKEN = "whsec_of_the_tests", "t" * 32
 LINK = {"id": "plink_1", "url": "https://buy.stripe.com/abc", "label": "20 USD"}
@@ -116,6 +116,7 @@ async def test_only_valid_recent_paid_events_are_credited_and_only_once(
     assert (credit.payment_id, credit.note) == ("cs_live_1", "20.5 USD pi_1")
 
 
+@pytest.mark.thorough
 async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: Shop, ann):
     cases = {
         "client_reference_id is missing": {"client_reference_id": None},
@@ -164,6 +165,7 @@ async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: S
     assert await shop.balance(ann) == 111_050_000_000
 
 
+@pytest.mark.thorough
 async def test_a_fixed_credit_ignores_discounts_and_tax(shop: Shop, ann):
     free = {"amount_total": 0, "payment_status": "no_payment_required", "payment_intent": None}
     assert await deliver(shop, event(ann, id="cs_0", **free)) == (200, "failed")
@@ -182,6 +184,7 @@ def refund(cents: int, intent: str = "pi_1", kind: str = "charge.refunded") -> s
     return json.dumps({"type": kind, "livemode": True, "data": {"object": charge}})
 
 
+@pytest.mark.thorough
 async def test_a_full_refund_cancels_an_uncredited_payment_in_any_order(shop: Shop, ann):
     for account in (ann, b""):
         for number, order in enumerate(permutations((0, 100, 12_000))):
@@ -194,6 +197,7 @@ async def test_a_full_refund_cancels_an_uncredited_payment_in_any_order(shop: Sh
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (0, 0)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("kind", "cause"), [("sqlite", "charge.refunded"), ("postgresql", "charge.dispute.created")]
 )
@@ -211,6 +215,7 @@ async def test_only_the_seller_releases_a_held_payment(shop: Shop, ann, cause, c
     assert await shop.balance(ann) == 119 * USD
 
 
+@pytest.mark.thorough
 async def test_a_review_survives_a_redelivery_but_not_a_new_dispute(shop: Shop, ann):
     paid = event(ann, amount_total=12_000)
     for body in (paid, refund(100)):
@@ -224,6 +229,7 @@ async def test_a_review_survives_a_redelivery_but_not_a_new_dispute(shop: Shop, 
     assert await deliver(shop, refund(50, kind="charge.dispute.created")) == (200, "failed")
 
 
+@pytest.mark.thorough
 async def test_a_refund_keeps_a_signed_transfer_from_being_sent(shop: Shop, ann, monkeypatch):
     def fail(*_, **__):
         raise TimeoutError
@@ -235,6 +241,7 @@ async def test_a_refund_keeps_a_signed_transfer_from_being_sent(shop: Shop, ann,
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (0, 0)
 
 
+@pytest.mark.thorough
 async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop, monkeypatch):
     monkeypatch.setenv(TOKEN_VARIABLE, TOKEN)
     ann = await shop.account()
@@ -286,6 +293,7 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
     assert await shop.balance(ann) == 13_500_000_000
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["postgresql"])
 @pytest.mark.timeout(600)
 async def test_event_redelivered_to_two_replicas_under_kills_credits_once(
@@ -340,6 +348,7 @@ async def test_event_redelivered_to_two_replicas_under_kills_credits_once(
     assert [x.status for x in await shop.top_ups.credits(limit=5)] == ["credited"]
 
 
+@pytest.mark.thorough
 async def test_an_event_is_credited_while_the_console_is_down(shop: Shop, ann, monkeypatch):
     monkeypatch.setattr(ConsoleProcess, "start", lambda *_: None)
     body = event(ann)
