@@ -27,6 +27,7 @@ from tallystick_gateway.apis.vendor_cost import VendorCost, read_cost, without_c
 from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
 from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.settings import Route
+from tallystick_gateway.settings.admitted_types import TOOLS, admission_advice, type_in
 
 # Servers know the output cap and the number of choices under these names.
 CAP_FIELDS: Final = (
@@ -241,7 +242,8 @@ class Api(ABC):
         builder, rules = RequestBuilder(route), self._schema
         if route.fields:
             checked = {name: rules[name] for name in (*self.required, "tools") if name in rules}
-            rules = {**rules, **dict.fromkeys(route.fields, request_allowlist.template_option)}
+            further = (name for name in route.fields if type_in(name) is None)
+            rules = {**rules, **dict.fromkeys(further, request_allowlist.template_option)}
             rules |= checked | self._reserved
         for name in route.refused_fields:
             if given.get(name) is not None:
@@ -362,7 +364,8 @@ def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> No
     targets = objects_in(wanted.get("tools")) or [wanted]
 
     dropped_names = {str(each.get("name")) for each in dropped}
-    allowed_types = kept | {"None", "auto", "any", "none", "required"}
+    added = {str(each.get("type")) for each in builder.added_tools}
+    allowed_types = kept | added | {"None", "auto", "any", "none", "required"}
 
     def is_dropped(target: Json) -> bool:
         kind = str(target.get("type"))
@@ -373,13 +376,15 @@ def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> No
         )
 
     remaining = [each for each in targets if not is_dropped(each)]
-    if dropped and mode not in (None, "auto", "none") and not (remaining and fields["tools"]):
+    can_choose = remaining and (fields["tools"] or builder.added_tools)
+    if dropped and mode not in (None, "auto", "none") and not can_choose:
+        kind = str(dropped[0]["type"])[:64]
         raise request_allowlist.unsupported(
             "tool_choice",
-            f"It requires the server-side tool {str(dropped[0]['type'])[:64]!r}, which has no "
-            "price here. Use a function that the client runs.",
+            f"It requires the server-side tool {kind!r}, which has no "
+            f"price here. Use a function that the client runs.{admission_advice(TOOLS, kind)}",
         )
-    if not fields["tools"] or not remaining:
+    if not can_choose:
         for name in ("tools", "tool_choice", "parallel_tool_calls"):
             if fields.pop(name, None):
                 builder.drop(name)
@@ -394,17 +399,19 @@ def _require_remaining_tool(given: Json, builder: RequestBuilder, fields: Json) 
     dropped = [
         path
         for path in builder.dropped
-        if path.startswith("tools[].")
+        if path.startswith((TOOLS, f"input[].{TOOLS}"))
         or (path in _SERVER_TOOL_FIELDS and given.get(path) not in (None, False, []))
     ]
     if not dropped or given.get("tool_choice") in ("none", {"type": "none"}):
         return
-    tools = objects_in(fields.get("tools") or fields.get("functions"))
+    tools = objects_in(fields.get("tools") or fields.get("functions")) + builder.added_tools
     if all(each.get("tools") == [] for each in tools):  # a namespace can be left empty
+        kind = dropped[0].rpartition(".")[2]
+        advice = admission_advice(TOOLS, kind) if TOOLS in dropped[0] else ""
         raise request_allowlist.unsupported(
             dropped[0].partition("[")[0],
-            f"The request has only server-side tools, such as {dropped[0].rpartition('.')[2]!r}, "
-            "which have no price here. Use a function that the client runs, or remove the field.",
+            f"The request has only server-side tools, such as {kind!r}, which have no price here. "
+            f"Use a function that the client runs, or remove the field.{advice}",
         )
 
 
@@ -553,7 +560,7 @@ def generated_text(value: object, name: str = "") -> str:
         return "".join(generated_text(each, name) for each in value)
     if type(value) is not dict:
         return ""
-    if name == "input":  # a tool call's arguments in the Messages API
+    if name in {"input", "arguments"}:  # of a tool call, as an object
         return dumps(value).decode() if value else ""
     # Servers repeat the same reasoning under up to three names.
     names = [x for x in ("reasoning_content", "reasoning", "reasoning_details") if value.get(x)]
@@ -586,7 +593,7 @@ def truncate_text(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN
             else [truncate_text(x, share, name) for x in value]
         )
     if type(value) is dict:
-        if name in {"input", "logprobs"}:
+        if name in {"input", "arguments", "logprobs"}:
             return {}
         return {key: truncate_text(each, share, key) for key, each in value.items()}
     return value

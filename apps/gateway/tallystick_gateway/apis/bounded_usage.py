@@ -31,7 +31,8 @@ _WITHOUT_MEDIA: Final = _IMPOSSIBLE | {Meter.INPUT_IMAGE: Meter.INPUT}
 
 
 def tools_of(request: Request) -> list[Json]:
-    return objects_in(request.fields.get("tools")) + objects_in(request.fields.get("functions"))
+    listed = objects_in(request.fields.get("tools")) + objects_in(request.fields.get("functions"))
+    return listed + request.prompt.added_tools
 
 
 def max_prompt_tokens(request: Request) -> int:

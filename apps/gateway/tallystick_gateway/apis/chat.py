@@ -30,6 +30,7 @@ from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.apis.vendor_cost import hide_cost, without_cost
 from tallystick_gateway.errors import ApiError, malformed_response
+from tallystick_gateway.settings.admitted_types import TOOLS
 
 _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
 _REASONING: Final = ("reasoning", "reasoning_content", "reasoning_details", "thinking_blocks")
@@ -39,6 +40,10 @@ def _image_url(builder: RequestBuilder, value: object, path: str) -> object:
     if type(value) is not dict:
         return builder.add_image(value, path)
     return builder.rebuild(value, {"url": RequestBuilder.add_image, "detail": option}, path)
+
+
+def _tool(builder: RequestBuilder, value: object, path: str) -> object:
+    return _TOOL(builder, value, path)
 
 
 FILE: Final[Schema] = {
@@ -98,6 +103,7 @@ _TOOL: Final = request_allowlist.tagged(
     },
     request_allowlist.drop_type,
     default="function",
+    admission=request_allowlist.Admission(TOOLS, _tool),
 )
 
 

@@ -32,6 +32,7 @@ from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.apis.vendor_cost import without_cost
 from tallystick_gateway.errors import ApiError, MemoryBusy, UpstreamError, malformed_response
 from tallystick_gateway.settings import Route
+from tallystick_gateway.settings.admitted_types import ITEMS, TOOLS
 
 _VERSION: Final = "2023-06-01"
 _HEADER_VALUE: Final = re.compile(r"[\w.-]{1,100}", re.ASCII)
@@ -79,7 +80,7 @@ def _other_source(_: RequestBuilder, kind: str, path: str) -> object:
 
 def _other_block(builder: RequestBuilder, kind: str, path: str) -> object:
     is_server_side = kind.endswith(("_tool_use", "_tool_result"))
-    return (request_allowlist.drop_type if is_server_side else request_allowlist.refuse_part)(
+    return (request_allowlist.drop_type if is_server_side else request_allowlist.refuse_item)(
         builder, kind, path
     )
 
@@ -88,6 +89,28 @@ def _with_cache_control(blocks: Mapping[str, Schema]) -> dict[str, Schema]:
     return {kind: {**fields, "cache_control": option} for kind, fields in blocks.items()}
 
 
+def _tool(builder: RequestBuilder, value: object, path: str) -> object:
+    if _CLIENT_TOOL.fullmatch(str(as_object(value).get("type"))):
+        return builder.rebuild(value, _TOOL_FIELDS, path)
+    return _CUSTOM_TOOL(builder, value, path)
+
+
+_ADDED_TOOL: Final = request_allowlist.added_tool(_tool)
+_ADMITTED_BLOCKS: Final = request_allowlist.Admission(ITEMS, _ADDED_TOOL)
+_CHANGED_TOOL: Final = request_allowlist.requiring(
+    "definition",
+    request_allowlist.tagged(
+        {"tool_reference": {"name": label}, "tool_definition": {"definition": _ADDED_TOOL}},
+        request_allowlist.drop_type,
+    ),
+)
+_TEXT_BLOCKS: Final = request_allowlist.text_or(
+    request_allowlist.array(
+        request_allowlist.tagged(
+            _with_cache_control({"text": {"text": text}}), request_allowlist.refuse_part
+        )
+    )
+)
 _MEDIA: Final = _with_cache_control(
     {
         "text": {"text": text},
@@ -101,11 +124,18 @@ _MEDIA: Final = _with_cache_control(
             "source": request_allowlist.tagged(
                 {
                     "text": {"media_type": label, "data": extra},
+                    "content": {"content": _TEXT_BLOCKS},
                     "base64": {"media_type": _pdf_type, "data": RequestBuilder.add_pdf},
                 },
                 _other_source,
             ),
             **dict.fromkeys(("title", "context"), extra),
+            "citations": option,
+        },
+        "search_result": {
+            "source": extra,
+            "title": extra,
+            "content": _TEXT_BLOCKS,
             "citations": option,
         },
         "tool_reference": {"tool_name": label},
@@ -126,8 +156,12 @@ _BLOCKS: Final = _MEDIA | _with_cache_control(
         },
         "thinking": {"thinking": extra, "signature": option},
         "redacted_thinking": {"data": option},
+        "tool_addition": {"tool": _CHANGED_TOOL},
+        "tool_removal": {"tool": _CHANGED_TOOL},
     }
 )
+_BLOCK: Final = request_allowlist.tagged(_BLOCKS, _other_block, admission=_ADMITTED_BLOCKS)
+_TOOL_CHANGE: Final = request_allowlist.requiring("tool", _BLOCK)
 _TOOL_FIELDS: Final[Schema] = {
     "type": request_allowlist.tag,
     **dict.fromkeys(("name", "description", "input_schema", "input_examples", "configs"), extra),
@@ -140,14 +174,16 @@ _TOOL_FIELDS: Final[Schema] = {
 }
 _OUTPUT_CONFIG: Final = nested(request_allowlist.options("effort format task_budget"))
 _CUSTOM_TOOL: Final = request_allowlist.tagged(
-    {"custom": _TOOL_FIELDS}, request_allowlist.drop_type, default="custom"
+    {"custom": _TOOL_FIELDS},
+    request_allowlist.drop_type,
+    default="custom",
+    admission=request_allowlist.Admission(TOOLS, _tool),
 )
 
 
-def _tool(builder: RequestBuilder, value: object, path: str) -> object:
-    if _CLIENT_TOOL.fullmatch(str(as_object(value).get("type"))):
-        return builder.rebuild(value, _TOOL_FIELDS, path)
-    return _CUSTOM_TOOL(builder, value, path)
+def _block(builder: RequestBuilder, value: object, path: str) -> object:
+    is_change = as_object(value).get("type") in ("tool_addition", "tool_removal")
+    return (_TOOL_CHANGE if is_change else _BLOCK)(builder, value, path)
 
 
 def _context_edit(builder: RequestBuilder, value: object, path: str) -> object:
@@ -172,17 +208,11 @@ class Messages(Api):
                     "role": label,
                     "clear_at": option,
                     "output_config": _OUTPUT_CONFIG,
-                    "content": request_allowlist.text_or(
-                        request_allowlist.array(request_allowlist.tagged(_BLOCKS, _other_block))
-                    ),
+                    "content": request_allowlist.text_or(request_allowlist.array(_block)),
                 }
             )
         ),
-        "system": request_allowlist.text_or(
-            request_allowlist.array(
-                request_allowlist.tagged({"text": _MEDIA["text"]}, request_allowlist.refuse_part)
-            )
-        ),
+        "system": _TEXT_BLOCKS,
         "tools": request_allowlist.array(_tool),
         "thinking": nested(request_allowlist.options("type block_binding budget_tokens display")),
         "output_config": _OUTPUT_CONFIG,

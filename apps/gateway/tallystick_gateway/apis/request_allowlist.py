@@ -7,16 +7,24 @@ value and notes how it counts towards the prompt. Nulls and unknown fields are d
 
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
-from tallystick_gateway.apis.json_codec import Json, dumps, utf8_size
+from tallystick_gateway.apis.json_codec import Json, as_object, dumps, utf8_size
 from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.settings import Route
+from tallystick_gateway.settings.admitted_types import ITEMS, admission_advice, can_admit
 
 DROP: Final = object()  # returned by a rule to drop its field or item
 SEND_PDF: Final = "Send a PDF in the request, encoded as base64."
 # Plain base64 must not be the start of a URL, which a server would fetch.
 _PDF: Final = re.compile(r"data:application/pdf;base64,|(?!/)[A-Za-z0-9+/=\r\n]++\Z")
+_REFERENCES: Final = frozenset(
+    """
+    audio_url connector_id container container_id file_data file_id file_ids file_url image_url
+    server_url vector_store_ids video_url
+    """.split()  # noqa: SIM905 - one name per line would hide the code
+)
 _SHORT_OPTION_BYTES: Final = 128
 _SHOWN_CHARACTERS: Final = 64
 
@@ -29,6 +37,7 @@ class RequestBuilder:
         route: The requested route.
         texts: Text that the model certainly reads.
         extras: Values that a chat template may render or leave out, such as tools.
+        added_tools: The tools that the conversation defines, besides the request's `tools`.
         text_bytes: The size of `texts`.
         labels: Roles, ids and names.
         label_bytes: Their size.
@@ -44,6 +53,7 @@ class RequestBuilder:
         self.route = route
         self.texts: list[str] = []
         self.extras: list[object] = []
+        self.added_tools: list[Json] = []
         self.labels: list[str] = []
         self.text_bytes = self.label_bytes = self.tokens = 0
         self.messages = self.images = self.files = self.media_bytes = 0
@@ -216,13 +226,76 @@ def text_or(other: Rule, as_text: Rule = text) -> Rule:
     )
 
 
-def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") -> Rule:
+def added_tool(tool: Rule) -> Rule:
+    """Returns the rule for a tool that is defined within the conversation."""
+
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
+        rebuilt = tool(builder, value, path)
+        if type(rebuilt) is dict:
+            builder.added_tools.append(rebuilt)
+        return rebuilt
+
+    return rule
+
+
+def requiring(name: str, inner: Rule) -> Rule:
+    """Returns a rule that drops a whole object if `inner` has dropped its field `name`."""
+
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
+        rebuilt = inner(builder, value, path)
+        return DROP if name in as_object(value) and name not in as_object(rebuilt) else rebuilt
+
+    return rule
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """Forwards the unknown types that a route's `fields` list after `prefix`.
+
+    `tool` is the rule for any `tools` in such an object. All else counts as part of the prompt.
+    """
+
+    prefix: str
+    tool: Rule
+
+    def allows(self, route: Route, value: Json, kind: str) -> bool:
+        is_listed = self.prefix + kind in route.fields
+        return is_listed and can_admit(kind) and value.get("execution") in (None, "client")
+
+    def rebuild(self, builder: RequestBuilder, value: Json, path: str) -> Json:
+        rest = {name: each for name, each in value.items() if name != "tools"}
+        _refuse_references(rest, path)
+        extra(builder, rest, path)
+        if value.get("tools") is None:
+            return rest
+        return rest | {"tools": array(self.tool)(builder, value["tools"], f"{path}.tools")}
+
+
+def _refuse_references(value: object, path: str) -> None:
+    """Refuses files and servers within an admitted object, since its size does not bound them."""
+    if type(value) is list:
+        for each in value:
+            _refuse_references(each, path)
+    for name, each in as_object(value).items():
+        if name in _REFERENCES and each:
+            raise unsupported_content(path, f"This type can only carry text. Remove `{name}`.")
+        if name not in {"arguments", "properties"}:  # the client's own names
+            _refuse_references(each, path)
+
+
+def tagged(
+    schemas: Mapping[str, Schema],
+    otherwise: Rule,
+    default: str = "",
+    admission: Admission | None = None,
+) -> Rule:
     """Returns a field rule that validates an object with the schema that its `type` selects.
 
     Args:
         schemas: By type, without the field `type`.
         otherwise: Gets the type of any other object, and drops or refuses it.
         default: The type of an object that has none.
+        admission: Takes the place of `otherwise` for the types that the route admits.
     """
     with_tags = {name: {"type": tag, **schema} for name, schema in schemas.items()}
 
@@ -231,9 +304,11 @@ def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") ->
         kind = default if kind is None else kind
         if type(kind) is not str or not kind:
             raise expected(path, "an object with a type")
-        if kind not in with_tags:
-            return otherwise(builder, kind[:_SHOWN_CHARACTERS], path)
-        return builder.rebuild(value, with_tags[kind], path)
+        if kind in with_tags:
+            return builder.rebuild(value, with_tags[kind], path)
+        if admission and admission.allows(builder.route, as_object(value), kind):
+            return admission.rebuild(builder, as_object(value), path)
+        return otherwise(builder, kind[:_SHOWN_CHARACTERS], path)
 
     return rule
 
@@ -243,6 +318,12 @@ def refuse_part(_: RequestBuilder, kind: str, path: str) -> object:
     raise unsupported_content(
         path, f"The type {kind!r} is not supported. Send text, images or PDFs."
     )
+
+
+def refuse_item(_: RequestBuilder, kind: str, path: str) -> object:
+    """Refuses an unknown type in a place where a route could admit it."""
+    remedy = f"The type {kind!r} is not supported. Send text, images, PDFs and tool calls."
+    raise unsupported_content(path, remedy + admission_advice(ITEMS, kind))
 
 
 def refuse_file(_: RequestBuilder, __: object, path: str) -> object:

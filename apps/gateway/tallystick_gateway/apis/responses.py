@@ -4,6 +4,7 @@ A hold is sized by what is in the request, so nothing may be kept on the model s
 always false, and a request that refers to an earlier response, a conversation or a file is refused.
 """
 
+from collections.abc import Mapping
 from typing import ClassVar, Final
 
 from tallystick_gateway.apis import request_allowlist
@@ -17,25 +18,25 @@ from tallystick_gateway.apis.base import (
     logprob_tokens,
     truncate_text,
 )
-from tallystick_gateway.apis.chat import CUSTOM_TOOL, FILE, FUNCTION
 from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.apis.request_allowlist import (
-    RequestBuilder,
     Schema,
-    extra,
-    label,
     option,
     text,
 )
+from tallystick_gateway.apis.response_items import SEND_ALL, client_tool, input_item
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.apis.vendor_cost import hide_cost, without_cost
 from tallystick_gateway.errors import ApiError, malformed_response
 
-_SEND_ALL: Final = (
-    "This gateway does not store responses. Send the whole conversation, with store: false."
-)
+# Codex announces the format of its request with these flags. Its other headers identify the user's
+# installation and session, or remove fields from the response.
+_FORMAT_FLAGS: Final = {
+    "x-openai-internal-codex-responses-lite": "true",
+    "x-codex-beta-features": "remote_compaction_v2",
+}
 _LAST_EVENTS: Final = frozenset({"response.completed", "response.incomplete", "response.failed"})
 _USAGE_NAMES: Final = {
     "prompt_tokens": "input_tokens",
@@ -44,140 +45,6 @@ _USAGE_NAMES: Final = {
     "prompt_tokens_details": "input_tokens_details",
     "completion_tokens_details": "output_tokens_details",
 }
-
-
-def _other_item(builder: RequestBuilder, kind: str, path: str) -> object:
-    if kind == "item_reference":
-        raise request_allowlist.unsupported(f"{path}.item_reference", _SEND_ALL)
-    if kind.endswith("_call"):  # the record of a server-side tool
-        return request_allowlist.drop_type(builder, kind, path)
-    raise request_allowlist.unsupported_content(
-        path, f"The type {kind!r} is not supported. Send messages, reasoning and tool calls."
-    )
-
-
-def _only_empty(builder: RequestBuilder, value: object, path: str) -> object:
-    """Keeps `annotations` or `logprobs` only if empty, because strict model servers require these
-    fields in output text.
-    """
-    return value if value == [] else builder.drop(path)
-
-
-def _client_side(builder: RequestBuilder, value: object, path: str) -> object:
-    """Rebuilds a tool, but drops a shell that the server would run."""
-    tool = as_object(value)
-    is_local = as_object(tool.get("environment")).get("type") in (None, "local")
-    if tool.get("type") == "shell" and not is_local:
-        return request_allowlist.drop_type(builder, tool["type"], path)
-    return _TOOL(builder, value, path)
-
-
-_CACHING: Final = request_allowlist.options("prompt_cache_breakpoint")
-_IMAGE: Final[Schema] = {
-    "image_url": RequestBuilder.add_image,
-    "detail": option,
-    "file_id": request_allowlist.refuse("Send images in the request, encoded as base64."),
-}
-_CONTENT: Final = request_allowlist.text_or(
-    request_allowlist.array(
-        request_allowlist.tagged(
-            {
-                "input_text": {"text": text, **_CACHING},
-                "output_text": {
-                    "text": text,
-                    **dict.fromkeys(("annotations", "logprobs"), _only_empty),
-                },
-                "text": {"text": text},
-                "refusal": {"refusal": text},
-                "input_image": {**_IMAGE, **_CACHING},
-                "input_file": {**FILE, **_CACHING, "detail": option},
-            },
-            request_allowlist.refuse_part,
-        )
-    )
-)
-_REASONING_PARTS: Final = request_allowlist.array(
-    request_allowlist.tagged(
-        {kind: {"text": extra} for kind in ("summary_text", "reasoning_text", "text")},
-        request_allowlist.refuse_part,
-    )
-)
-_ITEM_LABELS: Final[Schema] = dict.fromkeys(("id", "status"), option)
-_CALL: Final[Schema] = {
-    **_ITEM_LABELS,
-    **dict.fromkeys(("call_id", "name", "namespace"), label),
-    "async": option,
-}
-_TYPED_ITEM: Final = request_allowlist.tagged(
-    {
-        "message": {**_ITEM_LABELS, "role": label, "phase": option, "content": _CONTENT},
-        "reasoning": {
-            **_ITEM_LABELS,
-            "summary": _REASONING_PARTS,
-            "content": _REASONING_PARTS,
-            "encrypted_content": option,
-        },
-        "compaction": {**_ITEM_LABELS, "encrypted_content": option},
-        "function_call": {**_CALL, "arguments": extra},
-        "custom_tool_call": {**_CALL, "input": extra},
-        "local_shell_call": {**_CALL, "action": extra},
-        "shell_call": {**_CALL, "action": extra},
-        "shell_call_output": {**_CALL, "output": extra, "max_output_length": option},
-        "computer_call": {
-            **_CALL,
-            **dict.fromkeys(("action", "actions", "pending_safety_checks"), extra),
-        },
-        "computer_call_output": {
-            **_CALL,
-            "output": request_allowlist.tagged(
-                {"computer_screenshot": _IMAGE}, request_allowlist.refuse_part
-            ),
-            "acknowledged_safety_checks": extra,
-        },
-        "apply_patch_call": {**_CALL, "operation": extra},
-        **{
-            f"{tool}_call_output": {**_CALL, "output": _CONTENT}
-            for tool in ("function", "custom_tool", "local_shell", "apply_patch")
-        },
-    },
-    _other_item,
-    default="message",
-)
-_TOOL_OPTIONS: Final = request_allowlist.options("async defer_loading")
-_FUNCTIONS: Final[dict[str, Schema]] = {
-    "function": {**FUNCTION, **_TOOL_OPTIONS, "output_schema": extra},
-    "custom": {**CUSTOM_TOOL, **_TOOL_OPTIONS},
-}
-_TOOL: Final = request_allowlist.tagged(
-    {
-        **_FUNCTIONS,
-        "local_shell": {},
-        "apply_patch": {},
-        "shell": {"environment": request_allowlist.nested({"type": label, "skills": extra})},
-        "computer": {},
-        "computer_use_preview": request_allowlist.options(
-            "display_height display_width environment"
-        ),
-        "namespace": {
-            **dict.fromkeys(("name", "description"), extra),
-            "tools": request_allowlist.array(
-                request_allowlist.tagged(_FUNCTIONS, request_allowlist.drop_type)
-            ),
-        },
-    },
-    request_allowlist.drop_type,
-)
-
-
-def _item(builder: RequestBuilder, value: object, path: str) -> object:
-    item = as_object(value)
-    if item.get("type") in (None, "message") and type(item.get("role")) is not str:
-        if item.keys() == {"id"}:
-            return _other_item(builder, "item_reference", path)
-        raise request_allowlist.expected(path, "an object with a role or a type")
-    if item and item.get("type") is None:  # llama.cpp requires it in the model's own messages
-        value = {**item, "type": "message"}
-    return _TYPED_ITEM(builder, value, path)
 
 
 class Responses(Api):
@@ -193,12 +60,12 @@ class Responses(Api):
             request_allowlist.options("mode prewarm ttl")
         ),
         **dict.fromkeys(
-            ("previous_response_id", "conversation"), request_allowlist.refuse(_SEND_ALL, "")
+            ("previous_response_id", "conversation"), request_allowlist.refuse(SEND_ALL, "")
         ),
-        "input": request_allowlist.text_or(request_allowlist.conversation(_item)),
+        "input": request_allowlist.text_or(request_allowlist.conversation(input_item)),
         "instructions": text,
         "image": request_allowlist.nested({"context_compression": option}),
-        "tools": request_allowlist.array(_client_side),
+        "tools": request_allowlist.array(client_tool),
         "reasoning": request_allowlist.nested(
             {
                 **request_allowlist.options("context effort generate_summary summary"),
@@ -216,6 +83,9 @@ class Responses(Api):
         """Finishes parsing a request, and tells the model server not to store the response."""
         super().complete(request, given)
         request.fields["store"] = False
+
+    def forwarded_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
+        return {name: x for name, x in _FORMAT_FLAGS.items() if x in headers.get(name, "")}
 
     def reader(self, request: Request, tracker: UsageTracker) -> "ResponseReader":
         return ResponseReader(request, tracker)
@@ -262,7 +132,7 @@ class ResponseReader(ResponseParser):
         self.has_begun = (
             self.has_begun
             or kind.startswith("response.reasoning")
-            or as_object(event.get("item")).get("type") == "reasoning"
+            or as_object(event.get("item")).get("type") in ("reasoning", "compaction")
         )
         if kind.endswith(".delta"):
             delta = event.get("delta") or logprob_tokens(event.get("logprobs"))

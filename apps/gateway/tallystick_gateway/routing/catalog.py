@@ -18,6 +18,7 @@ from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.routing.route_checks import CheckedRoutes, RouteChecks, require_price_key
 from tallystick_gateway.settings import JoinedLimits, Route, Settings
+from tallystick_gateway.settings.admitted_types import can_admit, type_in
 from tallystick_gateway.store.providers import JoinedProvider
 from tallystick_gateway.store.status import RouteStatus
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
@@ -199,6 +200,9 @@ def _configured_upstreams(
     """Yields all upstreams in the order of their priority: the settings' first."""
     by_name = {each.name: each for each in reversed(sellers)}
     for model, route in settings.upstreams:
+        for entry in route.fields:
+            if (kind := type_in(entry)) is not None and not can_admit(kind):
+                _LOG.warning("The route %s cannot admit %r. Remove it from `fields`.", model, entry)
         if provider := by_name.get(route.provider or settings.name):
             if provider in terms:  # the hub has chosen this address and these settings
                 is_paid = _pays_hidden_reasoning(route, terms[provider])

@@ -92,7 +92,8 @@ class Route(Section):
         image_tokens: The most tokens of one image; 0 for a model that takes no images.
         file_tokens: The tokens to hold for a request's PDFs; 0 to refuse PDFs. They also need
             `image_tokens`.
-        fields: Further request fields to forward. They must not raise the cost.
+        fields: Further request fields to forward. They must not raise the cost. `input[].TYPE`
+            and `tools[].TYPE` admit a new type of item or tool.
         refused_fields: Request fields to refuse with 400, such as a field that crashes the server.
         answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
             Keep-alives do not reset this timeout.
