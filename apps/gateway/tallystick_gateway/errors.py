@@ -273,6 +273,15 @@ class UpstreamError(ApiError):
         return self.status in {400, 413, 422} and not may_differ
 
 
+class CallAborted(UpstreamError):  # noqa: N818 - as above
+    """The server has ended a call early with status 200, as vLLM does when it shuts down."""
+
+    fault = ServerFault.FAILED
+
+    def __init__(self) -> None:
+        super().__init__(502, "upstream_unavailable", "The model server aborted the call.")
+
+
 class MemoryBusy(UpstreamError):  # noqa: N818 - as above
     """A response does not fit into memory now. `is_callers` if no other provider's would."""
 

@@ -386,8 +386,9 @@ MAX_UNCONFIRMED_PRICE_FACTOR: Final = 2  # a larger change may be a typing error
 # One event of a stream, and one response that is held in memory.
 MAX_EVENT_BYTES: Final = 4 << 20
 MAX_RESPONSE_BYTES: Final = 64 << 20
-# The memory for all servers' model lists, and the models that are read from one list.
+# The memory for all servers' model lists, and the bytes and models that are read from one list.
 MODEL_LISTS_BYTES: Final = 64 << 20
+MAX_MODEL_LIST_BYTES: Final = 8 << 20
 MAX_LISTED_MODELS: Final = 2_000
 MAX_MODEL_LIST_PAGES: Final = 20  # a server could announce further pages forever
 MAX_PRICE_OVERRIDES: Final = 16  # of one listed model; vendors have up to four

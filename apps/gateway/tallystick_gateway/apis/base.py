@@ -23,7 +23,13 @@ from tallystick_gateway.apis.json_codec import (
 from tallystick_gateway.apis.request_allowlist import RequestBuilder, Rule, Schema
 from tallystick_gateway.apis.sse import KEEP_ALIVE
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.apis.vendor_cost import VendorCost, read_cost, without_cost
+from tallystick_gateway.apis.vendor_cost import (
+    CONTENT_FIELDS,
+    VendorCost,
+    find_cost,
+    may_have_cost,
+    without_cost,
+)
 from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
 from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.settings import Route
@@ -449,20 +455,28 @@ class ResponseParser(ABC):
         has_begun: Whether the model has started to generate, if only hidden reasoning.
         pings: How many events only kept the connection alive.
         parse: Parses the server's JSON. Replace it to apply a budget.
+        vendor_cost: What the server says that the call has cost the seller.
     """
+
+    content_fields: ClassVar[frozenset[str]] = CONTENT_FIELDS
 
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         self.is_complete = self.is_done = self.failed_in_stream = self.has_begun = False
         self.parse: Callable[[bytes], Json] = parse_response
         self.pings = 0
+        self.vendor_cost: VendorCost | None = None
         self._request = request
         self._tracker = tracker
         self._body: Json = {}
         self._usage: Json = {}  # the latest that the server sent
 
-    @property
-    def vendor_cost(self) -> VendorCost | None:
-        return read_cost(self._usage)
+    def _parse_without_cost(self, data: bytes) -> Json:
+        """Parses a response or an event, and moves the vendor's cost to `vendor_cost`."""
+        parsed = self.parse(data)
+        if not may_have_cost(data):
+            return parsed
+        self.vendor_cost = find_cost(parsed, self.vendor_cost)
+        return without_cost(parsed, self.content_fields)
 
     def retained(self) -> list[object]:
         """Returns all that is kept of the response so far, so that it can be measured."""
@@ -515,7 +529,6 @@ class ResponseParser(ABC):
         body, self._body = self.response(), {}  # a slow client must not keep two copies alive
         if paid_share < 1:
             body = self._truncate_output(body, paid_share)
-        body.pop("cost", None)
         usage = self._final_usage(summary)
         return dumps(
             {**body, "model": self._request.model, "usage": usage, "tallystick": summary.details}
@@ -548,7 +561,7 @@ class ResponseParser(ABC):
         is_own = (
             self._usage and self._tracker.is_single_report and "estimated" not in summary.details
         )
-        usage = without_cost(self._usage) if is_own else self._usage_object(summary)
+        usage = self._usage if is_own else self._usage_object(summary)
         return {**usage, "cost": RawJson(summary.cost.encode())}
 
 

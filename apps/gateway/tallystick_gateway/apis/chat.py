@@ -26,10 +26,9 @@ from tallystick_gateway.apis.request_allowlist import (
     text,
 )
 from tallystick_gateway.apis.sse import DONE, data_event
-from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.apis.upstream_errors import ABORT_REASONS, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.apis.vendor_cost import hide_cost, without_cost
-from tallystick_gateway.errors import ApiError, malformed_response
+from tallystick_gateway.errors import ApiError, CallAborted, malformed_response
 from tallystick_gateway.settings.admitted_types import TOOLS
 
 _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
@@ -236,7 +235,7 @@ class ChatReader(ResponseParser):
         if data == DONE:
             self.is_done, self.is_complete = True, bool(self._is_finished or self._usage)
             return b""
-        chunk = self.parse(data)
+        chunk = self._parse_without_cost(data)
         if chunk.get("type") == "ping":
             self.pings += 1
             return b""
@@ -247,7 +246,7 @@ class ChatReader(ResponseParser):
         return self._forward(chunk, finishes=finishes)
 
     def read_body(self, data: bytes) -> bytes:
-        body = self.parse(data)
+        body = self._parse_without_cost(data)
         self.count(body, is_whole=True)
         if type(body.get("choices")) is not list:
             raise malformed_response()
@@ -275,13 +274,16 @@ class ChatReader(ResponseParser):
             raise upstream_error(self._request.route, self._request.model, chunk)
         if choices and (type(choices) is not list or len(choices) > limits.MAX_INPUTS):
             raise malformed_response()
+        for choice in choices:  # no text of a failed chunk is delivered, so none may be counted
+            if type(choice) is not dict:
+                raise malformed_response()
+            if choice.get("finish_reason"):
+                self._check_finish(choice)
         finishes, index = False, None
         for choice in choices:
-            if type(choice) is not dict or type(index := choice.get("index") or 0) is not int:
+            if type(index := choice.get("index") or 0) is not int:
                 raise malformed_response()
             reason = choice.get("finish_reason")
-            if reason == "error":  # its text is not delivered, so it is not counted
-                raise upstream_error(self._request.route, self._request.model, choice)
             if text := self._text_of(choice, index) or logprob_tokens(choice.get("logprobs")):
                 self._tracker.add_output(text, index)
             if reason or is_whole or index not in self._is_finished:
@@ -289,10 +291,16 @@ class ChatReader(ResponseParser):
                 self._set_finished(index, is_finished=bool(reason) or is_whole)
             if "usage" in choice:  # Moonshot
                 self._add_usage(None if chunk.get("usage") else choice["usage"], index)
-                hide_cost(choice)
-        if usage := _take_usage(chunk):
+        if usage := _usage_of(chunk):
             self._add_usage(usage, index if len(choices) == 1 and not is_whole else None)
         return finishes
+
+    def _check_finish(self, choice: Json) -> None:
+        reason = choice["finish_reason"]
+        if reason == "error":
+            raise upstream_error(self._request.route, self._request.model, choice)
+        if reason in ABORT_REASONS or choice.get("native_finish_reason") in ABORT_REASONS:
+            raise CallAborted
 
     def end_stream(self, summary: ChargeReport) -> bytes:
         last, events = self._held_back or self._empty_chunk(), b""
@@ -331,7 +339,6 @@ class ChatReader(ResponseParser):
         chunk["model"] = self._request.model
         if "tallystick" in chunk:  # from an upstream that is a gateway, too
             del chunk["tallystick"]
-        chunk.pop("cost", None)
         self._latest = chunk
         if chunk.get("usage"):
             usage = chunk.pop("usage")
@@ -339,7 +346,7 @@ class ChatReader(ResponseParser):
                 self._usage_chunk = {**chunk, "choices": []}
                 return b""
             if self._request.wants_running_usage:
-                chunk["usage"] = without_cost(as_object(usage))
+                chunk["usage"] = as_object(usage)
         if self._held_back is None and not finishes:
             return data_event(chunk)
         events = data_event(self._held_back) if self._held_back else b""
@@ -405,10 +412,7 @@ def _is_bare_error(chunk: Json) -> bool:
     )
 
 
-def _take_usage(chunk: Json) -> object:
-    """Returns a chunk's usage. Groq's copy is forwarded, so that loses its cost."""
-    usage = chunk.get("usage")
+def _usage_of(chunk: Json) -> object:
     if "x_groq" in chunk:
-        usage = usage or as_object(chunk["x_groq"]).get("usage")
-        hide_cost(as_object(chunk["x_groq"]))
-    return usage
+        return chunk.get("usage") or as_object(chunk["x_groq"]).get("usage")
+    return chunk.get("usage")

@@ -78,7 +78,7 @@ class InputOnlyReader(ResponseParser):
     def read_body(self, data: bytes) -> bytes:
         self._is_array = data.startswith(b"[") and self._request.api.path == Rerank.path
         body = self._body = _parse_around_vectors(
-            b'{"results":%s}' % data if self._is_array else data, self.parse
+            b'{"results":%s}' % data if self._is_array else data, self._parse_without_cost
         )
         if body.get("error"):
             raise upstream_error(self._request.route, self._request.model, body)

@@ -27,10 +27,15 @@ from tallystick_gateway.apis.request_allowlist import (
     text,
 )
 from tallystick_gateway.apis.sse import DONE, named_event
-from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
+from tallystick_gateway.apis.upstream_errors import ABORT_REASONS, CONTEXT_LENGTH, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.apis.vendor_cost import without_cost
-from tallystick_gateway.errors import ApiError, MemoryBusy, UpstreamError, malformed_response
+from tallystick_gateway.errors import (
+    ApiError,
+    CallAborted,
+    MemoryBusy,
+    UpstreamError,
+    malformed_response,
+)
 from tallystick_gateway.settings import Route
 from tallystick_gateway.settings.admitted_types import ITEMS, TOOLS
 
@@ -292,7 +297,7 @@ class MessageReader(ResponseParser):
         self._blocks: dict[str, tuple[Json, Json]] = {}  # each with its merged deltas, by index
 
     def read_event(self, data: bytes) -> bytes:
-        event = {"type": "done"} if data == DONE else self.parse(data)
+        event = {"type": "done"} if data == DONE else self._parse_without_cost(data)
         kind = event.get("type")
         if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
             raise upstream_error(self._request.route, self._request.model, event)
@@ -305,14 +310,18 @@ class MessageReader(ResponseParser):
             self._body["model"] = self._request.model
             self._add_usage(self._body.get("usage"))
             if self._usage:
-                self._body["usage"] = without_cost(self._usage)
+                self._body["usage"] = self._usage
         elif kind == "message_delta":
             delta = as_object(event.get("delta"))
             self._last_delta = {**event, "delta": self._last_delta["delta"] | delta}
             self.is_complete |= bool(delta.get("stop_reason"))
             self._add_usage(event.get("usage"))
+            if delta.get("stop_reason"):
+                self._check_stop(delta, has_output=self._tracker.has_output)
             return b""
         elif kind in {"message_stop", "done"}:
+            if not self.is_complete:
+                self._check_stop(self._last_delta["delta"], has_output=self._tracker.has_output)
             self.is_done = True
             self.is_complete |= kind == "message_stop"
             self._body, self._blocks = self.response(), {}  # if this fails, nothing is charged
@@ -323,13 +332,15 @@ class MessageReader(ResponseParser):
         return named_event(event) if self._request.is_stream else b""
 
     def read_body(self, data: bytes) -> bytes:
-        body = self.parse(data)
+        body = self._parse_without_cost(data)
         if body.get("error"):
             raise upstream_error(self._request.route, self._request.model, body)
         if type(body.get("content")) is not list or self._request.is_stream:
             raise malformed_response()
+        text = generated_text(body["content"])
+        self._check_stop(body, has_output=bool(text))
         self._tracker.observe(body["content"])
-        if text := generated_text(body["content"]):
+        if text:
             self._tracker.add_output(text)
         self._add_usage(body.get("usage"))
         self._body, self.is_complete, self.is_done = body, True, True
@@ -346,6 +357,17 @@ class MessageReader(ResponseParser):
         content = [_assemble_block(*each, self.parse) for each in self._blocks.values()]
         body = {**self._body, **self._last_delta["delta"]}
         return {**body, "content": content} if content else body
+
+    def _check_stop(self, ending: Json, *, has_output: bool) -> None:
+        """Raises CallAborted if a message or its last delta shows that the server gave up.
+
+        This API has no stop reason for that. vLLM sends null in a stream, and otherwise omits the
+        field from a message that has the ID of a chat completion.
+        """
+        reason = ending.get("stop_reason")
+        expects_reason = "stop_reason" in ending or str(ending.get("id")).startswith("chatcmpl-")
+        if reason in ABORT_REASONS or (not reason and (expects_reason or not has_output)):
+            raise CallAborted
 
     def _read_block(self, event: Json) -> None:
         is_start = event["type"] == "content_block_start"

@@ -26,10 +26,10 @@ from tallystick_gateway.apis.request_allowlist import (
 )
 from tallystick_gateway.apis.response_items import SEND_ALL, client_tool, input_item
 from tallystick_gateway.apis.sse import DONE, named_event
-from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.apis.upstream_errors import ABORT_REASONS, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.apis.vendor_cost import hide_cost, without_cost
-from tallystick_gateway.errors import ApiError, malformed_response
+from tallystick_gateway.apis.vendor_cost import CONTENT_FIELDS
+from tallystick_gateway.errors import ApiError, CallAborted, malformed_response
 
 # Codex announces the format of its request with these flags. Its other headers identify the user's
 # installation and session, or remove fields from the response.
@@ -37,7 +37,9 @@ _FORMAT_FLAGS: Final = {
     "x-openai-internal-codex-responses-lite": "true",
     "x-codex-beta-features": "remote_compaction_v2",
 }
-_LAST_EVENTS: Final = frozenset({"response.completed", "response.incomplete", "response.failed"})
+_LAST_EVENTS: Final = frozenset(
+    {"response.completed", "response.incomplete", "response.failed", "response.cancelled"}
+)
 _USAGE_NAMES: Final = {
     "prompt_tokens": "input_tokens",
     "completion_tokens": "output_tokens",
@@ -96,6 +98,8 @@ class ResponseReader(ResponseParser):
     until the call is charged.
     """
 
+    content_fields = CONTENT_FIELDS | {"metadata"}  # the response repeats that of the request
+
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         super().__init__(request, tracker)
         self._last_event: Json = {}
@@ -107,7 +111,7 @@ class ResponseReader(ResponseParser):
         if data == DONE:
             self.is_done = True
             return b""
-        event = self.parse(data)
+        event = self._parse_without_cost(data)
         kind = event.get("type")
         if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
             raise upstream_error(self._request.route, self._request.model, event)
@@ -122,10 +126,8 @@ class ResponseReader(ResponseParser):
             self._end(event)
             return b""
         self._count(kind, event)
-        if response := as_object(event.get("response")):
-            hide_cost(response)
-            if "model" in response:
-                response["model"] = self._request.model
+        if "model" in (response := as_object(event.get("response"))):
+            response["model"] = self._request.model
         return named_event(event) if self._request.is_stream else b""
 
     def _count(self, kind: str, event: Json) -> None:
@@ -150,7 +152,7 @@ class ResponseReader(ResponseParser):
             self._item_has_deltas = False
 
     def read_body(self, data: bytes) -> bytes:
-        body = self.parse(data)
+        body = self._parse_without_cost(data)
         if type(body.get("output")) is not list and not body.get("error"):
             raise malformed_response()
         status = "failed" if body.get("error") else body.get("status")
@@ -162,7 +164,7 @@ class ResponseReader(ResponseParser):
 
     def end_stream(self, summary: ChargeReport) -> bytes:
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
-        response = {**without_cost(self._body), "model": self._request.model, **own}
+        response = {**self._body, "model": self._request.model, **own}
         return named_event({**self._last_event, "response": response})
 
     def fail_stream(self, error: ApiError, details: Json) -> bytes:
@@ -183,13 +185,18 @@ class ResponseReader(ResponseParser):
             raise malformed_response()
         self._last_event, self._body, self.is_done = event, event["response"], True
         has_failed = event["type"] == "response.failed"
+        reason = as_object(self._body.get("incomplete_details")).get("reason")
+        endings = event["type"].removeprefix("response."), self._body.get("status"), reason
+        is_aborted = any(each in ABORT_REASONS for each in endings)
         self._tracker.observe(self._body.get("output"))
-        is_counted = has_failed or self._tracker.has_output
+        is_counted = has_failed or is_aborted or self._tracker.has_output
         if not is_counted and (text := generated_text(self._body.get("output"))):
             self._tracker.add_output(text)
         if usage := as_object(self._body.get("usage")):
             self._usage = usage
             self._tracker.add_usage(usage)
+        if is_aborted:
+            raise CallAborted
         if has_failed:
             self.failed_in_stream = True
             raise upstream_error(self._request.route, self._request.model, self._body)

@@ -17,6 +17,8 @@ from tallystick_gateway.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.settings import Route
 
 CONTEXT_LENGTH: Final = "context_length_exceeded"
+# The finish reasons and statuses of an aborted call. A tuple, since a server can send any value.
+ABORT_REASONS: Final = ("abort", "aborted", "canceled", "cancelled", "insufficient_system_resource")
 _CONTEXT: Final = re.compile(
     r"context[ _](length|size|window)|prompt is too long|too large to process"
     r"|maximum (model|prompt) length|range of input length|max_model_len",
@@ -112,6 +114,8 @@ def upstream_error(
     text = str(error)[: limits.MAX_ERROR_BYTES]
     converted.server_status, converted.retry_after_s = status, _seconds_of(retry_after)
     converted.fault = _account_fault(status, text) if converted.is_denial else _fault(status, text)
+    if status == 402 and converted.retry_after_s:  # running calls hold the seller's credit
+        converted.headers = {**converted.headers, "Retry-After": retry_after}
     converted.limit = _limit_in(text)
     return converted
 
@@ -162,6 +166,8 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
     raw = str(as_object(error.get("metadata")).get("raw"))  # OpenRouter wraps a vendor's error
     detail = _name(route, as_object(error.get("details")).get("error_code"))  # Anthropic
     names = f"{code} {kind} {detail} {_name(route, error.get('status'))}"
+    if status == 403 and "flagged_input" in as_object(error.get("metadata")):  # OpenRouter
+        return UpstreamError(400, "refused_upstream", "The vendor's moderation refused the prompt.")
     if found := _account_error(status, names, f"{message} {raw[: limits.MAX_ERROR_BYTES]}"):
         return found
     is_context = _CONTEXT.search(f"{code} {kind} {message}")

@@ -4,11 +4,20 @@ import re
 from decimal import Decimal
 from typing import Final, NamedTuple
 
-from tallystick_gateway.apis.json_codec import Json, as_object
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 
 _NUMBER: Final = re.compile(r"[0-9]{1,13}(\.[0-9]{1,30})?([eE]-[0-9]{1,2})?")
 _TICKS_PER_USD: Final = 10**10
 _MAX_UNIT_CHARACTERS: Final = 16
+_COST_FIELD: Final = re.compile("[cC]ost|[pP]ric(e|ing)|credits|_spent|^currency$")
+_ROUTER_METADATA: Final = ("provider_metadata", "providerMetadata")
+# The client or the model chooses the names within these fields.
+CONTENT_FIELDS: Final = frozenset(
+    """
+    arguments content content_block data error function_call input instructions item logprobs output
+    parsed part prompt_logprobs results text tool_calls tool_choice tools
+    """.split()  # noqa: SIM905 - one name per line would hide the code
+)
 
 
 class VendorCost(NamedTuple):
@@ -24,7 +33,7 @@ def read_cost(usage: Json) -> VendorCost | None:
         ticks = read_number(usage["cost_in_usd_ticks"])
         return None if ticks is None else VendorCost(ticks / _TICKS_PER_USD, "USD")
     if (cost := usage.get("cost")) is None:
-        return None
+        return _in_usd(usage.get("estimated_cost"))  # DeepInfra
     unit = usage.get("currency") or ""
     if type(cost) is dict:  # Perplexity
         unit = cost.get("currency") or unit or "USD"
@@ -37,14 +46,48 @@ def read_cost(usage: Json) -> VendorCost | None:
     return VendorCost(amount, str(unit)[:_MAX_UNIT_CHARACTERS].upper())
 
 
-def without_cost(usage: Json) -> Json:
-    return {name: x for name, x in usage.items() if "cost" not in name and name != "currency"}
+def _in_usd(value: object) -> VendorCost | None:
+    amount = None if value is None else read_number(value)
+    return None if amount is None else VendorCost(amount, "USD")
 
 
-def hide_cost(owner: Json) -> None:
-    """Removes the cost from the `usage` of an object that is forwarded as it is."""
-    if usage := as_object(owner.get("usage")):
-        owner["usage"] = without_cost(usage)
+def may_have_cost(data: bytes) -> bool:
+    """Whether JSON can have a field that `without_cost` removes. Quick enough for each chunk."""
+    find = data.find
+    return max(find(b"ost"), find(b"ric"), find(b"credits"), find(b"_spent")) >= 0
+
+
+def find_cost(event: Json, earlier: VendorCost | None) -> VendorCost | None:
+    """Returns the cost in a response or an event, or else the `earlier` cost of the same call."""
+    outer = [event, *objects_in(event.get("choices"))[:1]]
+    inner = [x.get(name) for x in outer for name in ("response", "message", "delta", "x_groq")]
+    found = []
+    for owner in outer + objects_in(inner):
+        found.append(read_cost(as_object(owner.get("usage"))))
+        for metadata in objects_in([owner.get(name) for name in _ROUTER_METADATA]):
+            found.append(_in_usd(as_object(metadata.get("gateway")).get("cost")))  # Vercel
+    return max(filter(None, [*found, earlier]), key=lambda x: bool(x.unit), default=None)
+
+
+def without_cost(owner: Json, content: frozenset[str] = CONTENT_FIELDS) -> Json:
+    """Returns an object without costs at any depth, except within the fields in `content`."""
+    return {
+        name: _cleaned(value, name, content)
+        for name, value in owner.items()
+        if not _COST_FIELD.search(name)
+    }
+
+
+def _cleaned(value: object, name: str, content: frozenset[str]) -> object:
+    if type(value) is list and value and type(value[0]) is dict:
+        return [_cleaned(each, name, content) for each in value]
+    if type(value) is not dict:
+        return value
+    if name in content:
+        return value | {x: _cleaned(value[x], x, content) for x in _ROUTER_METADATA if x in value}
+    if name in _ROUTER_METADATA:  # `gateway` also names the seller's suppliers
+        value = {key: each for key, each in value.items() if key != "gateway"}
+    return without_cost(value, content)
 
 
 def read_number(value: object) -> Decimal | None:

@@ -32,6 +32,7 @@ from tallystick_gateway.calls.settle import SettlementResult
 from tallystick_gateway.calls.stopped_call import StoppedCall
 from tallystick_gateway.errors import (
     ApiError,
+    CallAborted,
     JournalFull,
     MemoryBusy,
     UpstreamError,
@@ -64,9 +65,13 @@ class _AttemptState(IntEnum):
     """How far an attempt has come. It only moves forward."""
 
     TENTATIVE = auto()  # another upstream can still take over, so events are held back
+    ASSEMBLING = auto()  # the client gets the output only at the end, so an abort can fall back
     COMMITTED = auto()  # this is the last attempt
     GENERATING = auto()  # the first token has arrived
     DELIVERING = auto()  # the client has received output
+
+
+_BEFORE_OUTPUT: Final = (_AttemptState.TENTATIVE, _AttemptState.COMMITTED)
 
 
 class _ClientState(Enum):
@@ -239,10 +244,8 @@ class Relay:
         error = self._error
         if not isinstance(error, UpstreamError) or (error.is_about_request and not self._is_trial):
             return False
-        if (
-            self._progress is not _AttemptState.TENTATIVE
-            or self._client is _ClientState.DISCONNECTED
-        ):
+        is_withheld = self._progress is _AttemptState.ASSEMBLING and isinstance(error, CallAborted)
+        if self._has_left or not (self._progress is _AttemptState.TENTATIVE or is_withheld):
             return False
         if error.needs_other_account:
             self._plan.allow_another_attempt()
@@ -253,7 +256,7 @@ class Relay:
 
     def _commit(self) -> None:
         """Makes this attempt the last one, and names it in the response's headers."""
-        if self._progress is not _AttemptState.TENTATIVE:
+        if self._progress >= _AttemptState.COMMITTED:
             return
         self._progress = _AttemptState.COMMITTED
         self._plan.commit()
@@ -263,8 +266,11 @@ class Relay:
         self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
 
     def _note_first_token(self) -> None:
-        self._commit()
-        self._progress = _AttemptState.GENERATING
+        if self._progress is _AttemptState.TENTATIVE and not self._request.is_stream:
+            self._progress = _AttemptState.ASSEMBLING
+        else:
+            self._commit()
+            self._progress = _AttemptState.GENERATING
         self._upstream.health.measured(self._loop.time() - self._started_at)
         if self._plan.conversation:
             self._context.conversations.note(self._plan.conversation, self._upstream.id)
@@ -277,7 +283,7 @@ class Relay:
         )
         if self._reader.is_complete:
             outcome = "served"
-            if self._progress < _AttemptState.GENERATING:  # as with embeddings
+            if self._progress in _BEFORE_OUTPUT:  # as with embeddings
                 health.measured(self._loop.time() - self._started_at)
         if self._reader.is_complete and not self._is_empty:
             health.served(self._caller.customer, Served(self._form, self._request.cap))
@@ -413,7 +419,7 @@ class Relay:
                 self._upstream.health.note_output()
 
     async def _deliver(self, events: bytes) -> None:
-        if self._progress < _AttemptState.GENERATING and self._tracker.has_output:
+        if self._progress in _BEFORE_OUTPUT and self._tracker.has_output:
             self._note_first_token()
         if not self._request.is_stream or self._has_left:
             return

@@ -103,10 +103,15 @@ class ServerChecks:
             self._start_due_test(watch)
 
     async def probe(self) -> dict[str, bool]:
-        """Returns whether each server is up, by address: it lists its models, or serves calls."""
+        """Returns whether each server is up, by address: it lists its models, or serves calls.
+
+        A server that scales to zero is not asked, and counts as up.
+        """
         servers: dict[str, list[Upstream]] = {}
+        assumed = {each.route.upstream: True for each in self._catalog.upstreams}
         for each in self._catalog.upstreams:
-            servers.setdefault(each.route.upstream, []).append(each)
+            if not each.route.scales_to_zero:
+                servers.setdefault(each.route.upstream, []).append(each)
         listed = await self._upstreams.check(each[-1].route for each in servers.values())
         now, before = time.monotonic(), self._unlisted_since
         unlisted = {url: before.get(url, now) for url in servers if not listed[url].is_up}
@@ -114,7 +119,7 @@ class ServerChecks:
         serving = await asyncio.gather(
             *(self._serves(servers[x], unlisted[x], listed[x].status) for x in unlisted)
         )
-        return dict.fromkeys(servers, True) | dict(zip(unlisted, serving, strict=True))
+        return assumed | dict(zip(unlisted, serving, strict=True))
 
     async def _serves(self, upstreams: list[Upstream], unlisted_since: float, status: int) -> bool:
         """Whether a server's latest evidence is a success. Outdated evidence leads to a test."""
@@ -157,7 +162,8 @@ class ServerChecks:
 
     def _start_due_test(self, watch: _Watch) -> asyncio.Task[None] | None:
         upstream = watch.upstream
-        if (watch.task and not watch.task.done()) or not upstream.provider.is_selling:
+        is_running = watch.task and not watch.task.done()
+        if is_running or upstream.route.scales_to_zero or not upstream.provider.is_selling:
             return None
         upstream.health.handle(Tick(generates=upstream.route.max_output > 0))
         if upstream.health.state.test is None:

@@ -26,7 +26,7 @@ from tallystick_gateway.upstreams.tokenizer import Tokenizer
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _SET_BY_HUB: Final = """
     answer_timeout_s finish_abandoned first_token_timeout_s forward_trace hidden_reasoning recount
-    recount_tolerance template_tokens tokenizer
+    recount_tolerance scales_to_zero template_tokens tokenizer
     """.split()  # noqa: SIM905 - one name per line would hide the code
 
 

@@ -40,11 +40,12 @@ async def list_offers(
     ]
     if name and not usable:
         raise model_not_found(name)
-    servers = await upstreams.check(each.route for each in usable if not each.route.context_length)
+    polled = (each.route for each in usable if not each.route.scales_to_zero)
+    servers = await upstreams.check(each for each in polled if not each.context_length)
     found: dict[str, list[PricedUpstream]] = {}
     for each in usable:
         route, length = each.route, each.route.context_length
-        if length is None:
+        if length is None and route.upstream in servers:
             reported = servers[route.upstream].context_lengths
             length = reported.get(route.model or each.model, reported.get(""))
         length = min(filter(None, (length, route.max_input)), default=None)

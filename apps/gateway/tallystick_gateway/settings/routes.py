@@ -99,6 +99,8 @@ class Route(Section):
             Keep-alives do not reset this timeout.
         first_token_timeout_s: How long to wait for a stream's first token if another upstream can
             take over.
+        scales_to_zero: Whether to send the server no polls and test calls, so that it can sleep.
+            Set it on each route of that server.
         provider: Who is paid for this server's calls, if not the gateway's own provider.
         region: Where the server is, if not in its provider's region.
         order: How to choose among upstreams: by `price`, by `latency`, by `priority` as they are
@@ -140,6 +142,7 @@ class Route(Section):
     refused_fields: tuple[str, ...] = ()
     answer_timeout_s: float = Field(default=300, gt=0, le=86_400)
     first_token_timeout_s: float = Field(default=30, gt=0, le=86_400)
+    scales_to_zero: bool = False
     provider: Name | None = None
     region: Name | None = None
     order: Annotated[str | tuple[str, ...], BeforeValidator(check_order)] = "price"

@@ -62,7 +62,7 @@ class ModelListReader:
         self._share = share
         self._is_probe = is_probe
         self._http_status = 0
-        self._bytes_left = limits.MAX_EVENT_BYTES
+        self._bytes_left = limits.MAX_MODEL_LIST_BYTES
         self._lengths: dict[str, int] = {}  # 0 if unknown
         self._entries: dict[str, Json] = {}
         self._is_openrouter = False

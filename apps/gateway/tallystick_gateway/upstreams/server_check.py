@@ -38,7 +38,8 @@ async def read_lists(facts: FactLookup, routes: Iterable[Route], timeout_s: floa
         entries = (await read_status(route, timeout_s)).entries
         await asyncio.to_thread(facts.remember, route.upstream, entries)
 
-    due = {each.upstream: each for each in routes if facts.needs_list(each.upstream)}
+    polled = (each for each in routes if not each.scales_to_zero)
+    due = {each.upstream: each for each in polled if facts.needs_list(each.upstream)}
     await asyncio.gather(*map(read, due.values()))
 
 
