@@ -26,6 +26,14 @@ HOLD_HEADROOM_TOKENS: Final = 1_024
 MAX_CAP_FITS: Final = 8
 # If other calls hold the money, waiting for them is better than a cap below this.
 MIN_USEFUL_CAP: Final = 256
+# An automatic cap is what one of this many shares of the payer's allowance buys, so that calls can
+# overlap. The maximum leaves room for an answer after 25,000 tokens of reasoning.
+AUTO_CAP_SHARES: Final = 8
+MIN_AUTO_CAP: Final = 4_096
+MAX_AUTO_CAP: Final = 32_768
+# How long an allowance is cached. One that limits the cap is read sooner, to notice a top-up.
+ALLOWANCE_CACHE_S: Final = 300.0
+LOW_ALLOWANCE_CACHE_S: Final = 30.0
 # How long a response waits for the receipt of its charge. The charge itself is retried forever.
 RECEIPT_WAIT_S: Final = 5.0
 # Timeout of one attempt to end a hold, and the backoff between attempts.

@@ -193,6 +193,14 @@ class ProblemKind(Enum):
         "the vendor.",
         page="/own-prices",
     )
+    CAP_BEFORE_ANSWER = Wording(
+        "Customers pay for calls to %(model)s that end before any answer, at the output limit of "
+        "up to %(tokens)s tokens that the gateway adds.",
+        "Set the default output limit (`default_output`) to `auto` or a higher number, and raise "
+        "`max_output` if that is lower. With `auto`, customers with more funds get a higher limit.",
+        page="/own-prices",
+        is_dismissible=True,
+    )
     LEDGER_FULL = Wording(
         "The ledger's nodes are out of disk space, so calls are refused.",
         "Free disk space on the nodes. This notice ends with the next paid calls, or after ten "

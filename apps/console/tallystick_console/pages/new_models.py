@@ -18,7 +18,6 @@ from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.own_prices import show_when_applied
 from tallystick_console.pages.price_fields import (
     METERS,
-    MODERATE_OUTPUT,
     chat_limits,
     default_output,
     main_meters,
@@ -31,8 +30,10 @@ from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.facts.costs import Cost, Shortfall
 from tallystick_gateway.facts.model import ModelFacts, ModelKind
+from tallystick_gateway.limits import MAX_AUTO_CAP, MIN_AUTO_CAP
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.models import NewModel, version_of
+from tallystick_gateway.settings.routes import AUTO
 from tallystick_gateway.store.logins import Role
 from tallystick_gateway.upstreams.discovery import detect_kinds
 
@@ -142,7 +143,8 @@ def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> Decimal 
         else:
             prices = console.models.clean_prices(row.prices, has_output=True)
         ceiling, _ = chat_limits(visit, row.fields["max_output"], "")
-        cap = min(ceiling, default_output(visit, row.fields["default_output"]) or ceiling)
+        default = default_output(visit, row.fields["default_output"])
+        cap = min(ceiling, MIN_AUTO_CAP if default == AUTO else default or ceiling)
     except (PageError, Rejected):  # `sell_models` reports it
         return None
     return output_hold(prices, cap)
@@ -150,11 +152,12 @@ def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> Decimal 
 
 def _proposal(facts: ModelFacts) -> dict[str, str]:
     """Returns the fields that follow from a model's facts."""
-    max_output = facts.max_output or MODERATE_OUTPUT
+    # A vendor's model that the catalog lacks is probably new, and needs room to reason.
+    max_output = facts.max_output or (MIN_AUTO_CAP if facts.is_self_hosted else MAX_AUTO_CAP)
     return {
         "kind": facts.kind or ModelKind.CHAT,
         "max_output": str(max_output),
-        "default_output": str(min(max_output, MODERATE_OUTPUT)),
+        "default_output": AUTO,
         "max_input": str((facts.cost and facts.cost.long_prompt) or ""),
         "image_tokens": str(facts.image_tokens),
         "matches": "yes",

@@ -14,7 +14,6 @@ from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import rejections, showing_rejections
 from tallystick_console.pages.price_fields import (
     METERS,
-    MODERATE_OUTPUT,
     chat_limits,
     default_output,
     holds_very_much,
@@ -106,9 +105,13 @@ def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
 def change_limits(console: ConsoleContext, visit: PageRequest) -> Response:
     max_output, images = chat_limits(visit, visit.field("max_output"), visit.field("image_tokens"))
     max_input = prompt_limit(visit, visit.field("offered") or visit.field("max_input"))
-    values = {"max_output": max_output, "max_input": max_input, "image_tokens": images or None}
-    default = visit.field("moderate") or visit.field("default_output")
-    values["default_output"] = default_output(visit, default)
+    default = default_output(visit, visit.field("moderate") or visit.field("default_output"))
+    values = {
+        "max_output": max_output,
+        "max_input": max_input,
+        "image_tokens": images or None,
+        "default_output": default,
+    }
     with rejections(visit):
         console.models.set_limits(visit.form.get("model", ""), values)
         return show_when_applied(console, visit)
@@ -175,7 +178,6 @@ def _render(
         main_meters=main_meters,
         output_hold=output_hold,
         holds_very_much=holds_very_much,
-        moderate_output=MODERATE_OUTPUT,
         all_meters=METERS,
         models=shown,
         is_applied=not any(each.is_pending or each.errors for each in models),

@@ -12,12 +12,13 @@ from tallystick_console.web.site import PageRequest
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.facts.costs import CHARGEABLE, rate_of, read_rates
 from tallystick_gateway.facts.model import MAX_OUTPUT, ModelFacts
+from tallystick_gateway.limits import MIN_AUTO_CAP
 from tallystick_gateway.selling import servers
 from tallystick_gateway.settings import Route
+from tallystick_gateway.settings.routes import AUTO, DefaultOutput
 from tallystick_gateway.upstreams.server_check import read_lists
 
 METERS: Final = tuple(each.label for each in CHARGEABLE)
-MODERATE_OUTPUT: Final = 4_096  # the cap that the forms propose for calls that name none
 _LARGE_HOLD: Final = 1  # in whole units
 _LARGE_OUTPUT: Final = 32_768  # for a route whose prices are on a rate card
 # As in the settings.
@@ -36,7 +37,9 @@ def prompt_limit(visit: PageRequest, text: str) -> int | None:
     return visit.number(text, most=_MAX_INPUT) or None
 
 
-def default_output(visit: PageRequest, text: str) -> int | None:
+def default_output(visit: PageRequest, text: str) -> DefaultOutput | None:
+    if text.strip('"').casefold() == AUTO:
+        return AUTO
     return visit.number(text, most=MAX_OUTPUT) or None
 
 
@@ -49,10 +52,10 @@ def output_hold(prices: Mapping[str, str], cap: int) -> Decimal:
 
 def holds_very_much(route: Route) -> bool:
     """Whether the seller should lower the cap of calls that name none."""
-    cap = route.default_cap
+    cap = route.base_cap
     if route.prices is None:
         return cap >= _LARGE_OUTPUT
-    return cap > MODERATE_OUTPUT and output_hold(route.prices, cap) >= _LARGE_HOLD
+    return cap > MIN_AUTO_CAP and output_hold(route.prices, cap) >= _LARGE_HOLD
 
 
 def chat_limits(visit: PageRequest, max_output: str, image_tokens: str) -> tuple[int, int]:

@@ -1,6 +1,7 @@
 """The public page: models, providers, prices, and how to set up a client."""
 
 import json
+import re
 from typing import Final
 
 from starlette.responses import Response
@@ -40,9 +41,13 @@ print(response.content[0].text)""",
     "Claude Code": """\
 export ANTHROPIC_BASE_URL={origin}
 export ANTHROPIC_AUTH_TOKEN="$TALLYSTICK_API_KEY"
-claude --model {shell_model}""",
+export ANTHROPIC_DEFAULT_OPUS_MODEL={opus}
+export ANTHROPIC_DEFAULT_SONNET_MODEL={sonnet}
+export ANTHROPIC_DEFAULT_HAIKU_MODEL={haiku}
+export CLAUDE_CODE_MAX_OUTPUT_TOKENS=16384
+claude --model {opus}""",
     "Codex (~/.codex/config.toml)": """\
-model = {model}
+model = {codex_model}
 model_provider = "tallystick"
 
 [model_providers.tallystick]
@@ -68,9 +73,7 @@ def prices(console: ConsoleContext, visit: PageRequest) -> Response:
     models = sorted({each.model for each in offers if each.model > after})
     page = models[: limits.ROWS_PER_PAGE]
     shown = sorted((each for each in offers if each.model in page), key=lambda each: each.model)
-    model = next((each.model for each in shown if each.max_output), "MODEL")
-    body = json.dumps({"model": model, "messages": [{"role": "user", "content": "Hello!"}]})
-    values = {"model": json.dumps(model), "shell_model": for_shell(model), "body": for_shell(body)}
+    values = _snippet_values([each.model for each in shown if each.max_output] or ["MODEL"])
     return visit.render(
         "prices",
         offers=shown,
@@ -79,6 +82,25 @@ def prices(console: ConsoleContext, visit: PageRequest) -> Response:
         discount=key.discount if key else 0,
         snippets={name: x.format(origin=visit.base_url, **values) for name, x in _SNIPPETS.items()},
     )
+
+
+def _snippet_values(models: list[str]) -> dict[str, str]:
+    """Gives each agent a model of its own vendor, if one is on sale.
+
+    Claude Code chooses among three families for its subtasks, and each must lead to a sold model.
+    """
+
+    def newest(*patterns: str) -> str:
+        matches = (x for each in patterns for x in reversed(models) if re.search(each, x))
+        return next(matches, models[0])
+
+    body = json.dumps({"model": models[0], "messages": [{"role": "user", "content": "Hello!"}]})
+    return {
+        "model": json.dumps(models[0]),
+        "body": for_shell(body),
+        "codex_model": json.dumps(newest("gpt-[0-9]", "^(?!.*claude)")),
+        **{family: for_shell(newest(family, "claude")) for family in ("opus", "sonnet", "haiku")},
+    }
 
 
 def _other_prices(prices: dict[str, int]) -> list[tuple[str, int]]:

@@ -269,7 +269,7 @@ class Api(ABC):
                 if given.get(x) != _UNLIMITED
             ]
             request.asked_cap = min(filter(None, caps), default=0)
-            request.cap = min(request.asked_cap or route.default_cap, route.max_output)
+            request.cap = min(request.asked_cap or route.base_cap, route.max_output)
             request.is_cap_added = not request.asked_cap
             request.is_stream = request_allowlist.boolean(given, "stream")
             counts = (
@@ -453,6 +453,8 @@ class ResponseParser(ABC):
         is_done: Whether the stream's last event has arrived.
         failed_in_stream: Whether the server reported a failure as the API's own last event.
         has_begun: Whether the model has started to generate, if only hidden reasoning.
+        has_answer: Whether there is output other than reasoning.
+        has_reached_cap: Whether the output ended at the cap.
         pings: How many events only kept the connection alive.
         parse: Parses the server's JSON. Replace it to apply a budget.
         vendor_cost: What the server says that the call has cost the seller.
@@ -463,6 +465,7 @@ class ResponseParser(ABC):
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         self.is_complete = self.is_done = self.failed_in_stream = self.has_begun = False
         self.parse: Callable[[bytes], Json] = parse_response
+        self.has_answer = self.has_reached_cap = False
         self.pings = 0
         self.vendor_cost: VendorCost | None = None
         self._request = request

@@ -301,6 +301,7 @@ class ChatReader(ResponseParser):
             raise upstream_error(self._request.route, self._request.model, choice)
         if reason in ABORT_REASONS or choice.get("native_finish_reason") in ABORT_REASONS:
             raise CallAborted
+        self.has_reached_cap |= reason == "length"
 
     def end_stream(self, summary: ChargeReport) -> bytes:
         last, events = self._held_back or self._empty_chunk(), b""
@@ -386,6 +387,8 @@ class ChatReader(ResponseParser):
         if type(delta) is not dict:
             raise malformed_response()
         content = delta.get("content")
+        if not self.has_answer:
+            self.has_answer = _is_answer(delta)
         if type(content) is str and len(delta) == 1:
             return content
         self.has_begun = self.has_begun or _opens_reasoning(delta)
@@ -397,6 +400,12 @@ class ChatReader(ResponseParser):
                 self._tool_name = name
                 texts.append(str(name))
         return "".join(reversed(texts))
+
+
+def _is_answer(delta: Json) -> bool:
+    if parts := objects_in(delta.get("content")):
+        return any(each.get("type") != "thinking" for each in parts)
+    return any(map(delta.get, ("content", "tool_calls", "function_call", "refusal")))
 
 
 def _opens_reasoning(delta: Json) -> bool:

@@ -44,6 +44,7 @@ class CompletionReader(ChatReader):
         text = choice.get("text")
         if type(text) is not str:
             return ""
+        self.has_answer = self.has_answer or bool(text)
         # With `echo`, a choice begins with the prompt, which is not output.
         if self._request.fields.get("echo") and index not in self._is_finished:
             self._tracker.add_echoed_prompt(text[:-1])

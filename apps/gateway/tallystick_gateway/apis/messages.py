@@ -16,7 +16,7 @@ from tallystick_gateway.apis.base import (
     truncate_text,
 )
 from tallystick_gateway.apis.chunk_assembly import StreamedText
-from tallystick_gateway.apis.json_codec import Json, as_object
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.apis.request_allowlist import (
     RequestBuilder,
     Schema,
@@ -339,6 +339,7 @@ class MessageReader(ResponseParser):
             raise malformed_response()
         text = generated_text(body["content"])
         self._check_stop(body, has_output=bool(text))
+        self.has_answer = any(map(_is_answer, objects_in(body["content"])))
         self._tracker.observe(body["content"])
         if text:
             self._tracker.add_output(text)
@@ -368,11 +369,13 @@ class MessageReader(ResponseParser):
         expects_reason = "stop_reason" in ending or str(ending.get("id")).startswith("chatcmpl-")
         if reason in ABORT_REASONS or (not reason and (expects_reason or not has_output)):
             raise CallAborted
+        self.has_reached_cap = reason == "max_tokens"
 
     def _read_block(self, event: Json) -> None:
         is_start = event["type"] == "content_block_start"
         part = as_object(event.get("content_block" if is_start else "delta"))
         self.has_begun |= part.get("type") in ("thinking", "redacted_thinking")
+        self.has_answer = self.has_answer or _is_answer(part)
         self._tracker.observe(part)
         text = part.get("partial_json") or part.get("name") or generated_text(part)
         if text and type(text) is str:
@@ -409,6 +412,10 @@ class MessageReader(ResponseParser):
             "cache_creation_input_tokens": written,
             "output_tokens": summary.output_tokens,
         }
+
+
+def _is_answer(block: Json) -> bool:
+    return bool(block.get("text")) or block.get("type") == "tool_use"
 
 
 def _add_delta(deltas: Json, delta: Json) -> None:

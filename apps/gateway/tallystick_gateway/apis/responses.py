@@ -18,7 +18,7 @@ from tallystick_gateway.apis.base import (
     logprob_tokens,
     truncate_text,
 )
-from tallystick_gateway.apis.json_codec import Json, as_object
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.apis.request_allowlist import (
     Schema,
     option,
@@ -145,6 +145,7 @@ class ResponseReader(ResponseParser):
                 self._tracker.add_output(delta)
         elif kind == "response.output_item.done":
             self._tracker.observe(event.get("item"))
+            self._note_answer([event.get("item")])
             if not self._request.is_stream:
                 self._items.append(event.get("item"))
             if not self._item_has_deltas and (text := generated_text(event.get("item"))):
@@ -200,7 +201,13 @@ class ResponseReader(ResponseParser):
         if has_failed:
             self.failed_in_stream = True
             raise upstream_error(self._request.route, self._request.model, self._body)
-        self.is_complete = True
+        self.is_complete, self.has_reached_cap = True, reason == "max_output_tokens"
+        self._note_answer(self._body.get("output"))
+
+    def _note_answer(self, items: object) -> None:
+        self.has_answer = self.has_answer or any(
+            each.get("type") != "reasoning" and generated_text(each) for each in objects_in(items)
+        )
 
     def _truncate_output(self, body: Json, share: float) -> Json:
         shorter: Json = {

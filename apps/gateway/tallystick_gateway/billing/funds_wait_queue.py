@@ -112,6 +112,9 @@ class WaitQueue:
     def waiting(self) -> int:
         return sum(each.waiting for each in [*self._accounts.values()])
 
+    def has_calls(self, account: AccountId) -> bool:
+        return account in self._accounts
+
     async def reserve(
         self,
         account: AccountId,

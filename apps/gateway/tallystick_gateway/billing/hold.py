@@ -48,7 +48,7 @@ class Hold:
     """The hold of one call. `settle` must be called exactly once.
 
     `amount` is in minor units. In loop time, `renew_at` is when to extend its lifetime, and
-    `serve_until` when to stop serving if that has failed.
+    `serve_until` when to stop serving if that has failed. `on_end` is called with the cost.
     """
 
     def __init__(
@@ -67,6 +67,7 @@ class Hold:
         self.payer, self.payee = parties
         self.amount = amount
         self.renew_at = self.serve_until = 0.0
+        self.on_end: Callable[[int], None] | None = None
         self._client = client
         self._journal = journal
         self._settlement = settlement
@@ -179,6 +180,8 @@ class Hold:
         self, capture: Callable[[], Awaitable[Receipt]] | None, cost: int
     ) -> Awaitable[tuple[int, Receipt | None]]:
         self._on_settle(self.id)
+        if self.on_end is not None:
+            self.on_end(cost)
         return self._settlement.end(self.id, self.payer, self.payee, capture, cost)
 
 

@@ -65,6 +65,10 @@ class Holds:
         same = (x for x in own if x.payer.spend_key == payer.spend_key)
         return sum(x.amount for x in own), sum(x.amount for x in same)
 
+    def has_calls(self, payer: Payer) -> bool:
+        """Whether any call has a hold on a payer's account, or is about to get one."""
+        return self._queue.has_calls(payer.account)
+
     async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
         """Creates a hold, signed by the payer's SPEND key or under its mandate.
 

@@ -1,10 +1,13 @@
 """Fits a call's hold to what its payer can spend, or explains why none fits."""
 
+from collections.abc import Callable
+from functools import partial
 from weakref import WeakKeyDictionary
 
 from tallystick import AsyncClient, CapExceeded, FundsRefused, LimitExceeded, TallystickError
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.allowances import Allowances, KnownAllowance
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
 from tallystick_gateway.billing.hold import Hold, NoHold
@@ -24,6 +27,7 @@ class HoldSizer:
         self._holds = holds
         self._mandates = mandates
         self._amounts = amounts
+        self._known = Allowances(client, holds)
         self._allowances: WeakKeyDictionary[Exception, SpendableAmount | None] = WeakKeyDictionary()
 
     async def reserve(
@@ -32,31 +36,74 @@ class HoldSizer:
         """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
         to fit the payer's funds. The gateway's own free models need no funds.
         """
+        known, price = self._known.of(payer, payee), partial(pricing.maximum, prompt_tokens)
+        amount = price(request.output_bound)
+        if _is_above_base(request) and known.is_outdated(amount):
+            await self._known.refresh(known, payer, payee)
+        if self._fit_share(request, payer, known, price, amount):
+            amount = price(request.output_bound)
         for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
-            amount = pricing.maximum(prompt_tokens, request.output_bound)
             try:
-                return await self._mandates.reserve(payer, payee, pricing, amount)
+                return await self._place(known, payer, payee, pricing, amount)
             except TallystickError as error:
                 drop_frames(error)
                 _raise_unless_shortage(error, payer, pricing)
                 if payee.is_own and _is_free(request, pricing):
                     return NoHold()
                 allowance = await self._allowance(payer, payee, error)
-                is_busy = refusals.is_busy(error)
-                fit = 0
-                if allowance is not None:
-                    fit = _largest_cap(request, pricing, prompt_tokens, allowance.amount)
-                    if fit < limits.MIN_USEFUL_CAP and not is_busy:
-                        fit = _largest_cap(request, pricing, prompt_tokens, allowance.after_holds)
-                if not (request.is_cap_added and attempts_left and fit):
-                    raise self._insufficient_funds_error(
-                        error, request, amount, allowance, fit
-                    ) from error
-                if fit == request.cap and is_busy:  # the money has come back, but too late
-                    raise
-                # If the refused cap seems to fit, the allowance was already outdated.
-                request.cap = fit if fit < request.cap else (fit + 1) // 2
+                known.correct(allowance if payer.signer else None)  # a mandate hides the balance
+                if not self._fit_share(request, payer, known, price, amount):
+                    known.expire_soon()
+                    is_busy = refusals.is_busy(error)
+                    fit = _affordable_cap(
+                        request, pricing, prompt_tokens, allowance, is_busy=is_busy
+                    )
+                    if not (request.is_cap_added and attempts_left and fit):
+                        raise self._insufficient_funds_error(
+                            error, request, amount, allowance, fit
+                        ) from error
+                    if fit == request.cap and is_busy:  # the money has come back, but too late
+                        raise
+                    # If the refused cap seems to fit, the allowance was already outdated.
+                    request.cap = fit if fit < request.cap else (fit + 1) // 2
+                amount = price(request.output_bound)
         raise FundsBusy
+
+    async def _place(
+        self, known: KnownAllowance, payer: Payer, payee: Payee, pricing: Pricing, amount: int
+    ) -> Hold:
+        known.held += amount
+        try:
+            hold = await self._mandates.reserve(payer, payee, pricing, amount)
+        except BaseException:
+            known.end_hold(amount, 0)
+            raise
+        hold.on_end = partial(known.end_hold, amount)
+        return hold
+
+    def _fit_share(
+        self,
+        request: Request,
+        payer: Payer,
+        known: KnownAllowance,
+        price: Callable[[int], int],
+        amount: int,
+    ) -> bool:
+        """Lowers an automatic cap to what the call's share buys, and returns whether it fell.
+
+        `price` returns the hold for a number of output tokens, and `amount` is that for the cap.
+        """
+        if not _is_above_base(request) or amount <= min(known.share, known.max_hold):
+            return False
+        prompt_cost = price(request.thinking_tokens * request.choices)
+        # Overlapping calls pay for their prompts from their shares, to leave room for more calls.
+        for_output = known.share - (prompt_cost if self._holds.has_calls(payer) else 0)
+        for_output = max(0, min(for_output, known.max_hold - prompt_cost - 1))
+        if for_output >= amount - prompt_cost:
+            return False
+        cap = request.cap * for_output // (amount - prompt_cost)
+        request.cap = max(cap, request.route.base_cap)
+        return True
 
     def fit_max_cost(
         self, request: Request, pricing: Pricing, prompt_tokens: int, max_cost: int
@@ -101,18 +148,52 @@ class HoldSizer:
         """Returns the error for insufficient funds, with the amounts that the caller needs in order
         to fix the problem.
         """
-        refusal, field = refusals.for_hold(error), request.api.cap_field
+        refusal = refusals.for_hold(error)
         sentences = [refusal.message, f"This call can cost up to {self._amounts.format(amount)}."]
         if allowance is not None:
             source, rest = allowance.refused_by(error)
             sentences.append(f"{source} is {self._amounts.format(rest)}.")
-        if request.api.generates and allowance is not None and not fit:
-            sentences.append(f"No {field} would fit: the prompt alone can cost more.")
-        elif request.api.generates:
-            lower = f"{field}={fit} would fit." if 0 < fit < request.cap else ""
-            sentences.append(lower or f"A lower {field} may fit.")
+        if request.api.generates:
+            sentences.append(_advice(request, None if allowance is None else fit))
         refusal.message = " ".join(sentences)
         return refusal
+
+
+def _advice(request: Request, fit: int | None) -> str:
+    """Returns what the user of a refused call can change. `fit` is the highest cap, if known."""
+    field, other_cures = request.api.cap_field, "Add funds, or start a shorter conversation."
+    if fit == 0:
+        return f"No {field} would fit: the prompt alone can cost more. {other_cures}"
+    if fit and fit < request.cap:
+        advice, value = f"{field}={fit} would fit.", fit
+    else:
+        advice, value = f"A lower {field} may fit.", request.cap
+    if request.is_cap_added:  # the client may have no such setting, like Codex
+        return f"{other_cures} {advice}"
+    if request.api.path == "messages":  # half, so that the session's next calls fit too
+        return f"{advice} In Claude Code, set CLAUDE_CODE_MAX_OUTPUT_TOKENS={value // 2 or 1}."
+    return advice
+
+
+def _is_above_base(request: Request) -> bool:
+    """Whether the request has an automatic cap that depends on the payer's allowance."""
+    return request.is_cap_added and request.cap > request.route.base_cap
+
+
+def _affordable_cap(
+    request: Request,
+    pricing: Pricing,
+    prompt_tokens: int,
+    allowance: SpendableAmount | None,
+    *,
+    is_busy: bool,
+) -> int:
+    if allowance is None:
+        return 0
+    fit = _largest_cap(request, pricing, prompt_tokens, allowance.amount)
+    if fit < limits.MIN_USEFUL_CAP and not is_busy:
+        return _largest_cap(request, pricing, prompt_tokens, allowance.after_holds)
+    return fit
 
 
 def _raise_unless_shortage(error: TallystickError, payer: Payer, pricing: Pricing) -> None:

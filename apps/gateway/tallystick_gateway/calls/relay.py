@@ -287,6 +287,7 @@ class Relay:
                 health.measured(self._loop.time() - self._started_at)
         if self._reader.is_complete and not self._is_empty:
             health.served(self._caller.customer, Served(self._form, self._request.cap))
+            self._tally_added_cap()
         elif isinstance(error, UpstreamError):
             how = Failure.SILENCE if self._has_left else _failure_of(error)
             if not isinstance(error, MemoryBusy):
@@ -309,6 +310,13 @@ class Relay:
         # What the customer has asked for beyond one cap, which a vendor counts too.
         own_tokens = request.prompt_estimate() + request.output_bound - request.cap
         self._upstream.health.failed(self._caller.customer, call, own_tokens)
+
+    def _tally_added_cap(self) -> None:
+        """A cap that was lowered for the funds or the context is not the route's fault."""
+        request, reader, route = self._request, self._reader, self._request.route
+        if request.is_cap_added and request.cap >= route.base_cap:
+            is_unanswered = reader.has_reached_cap and not reader.has_answer
+            self._upstream.health.tally.add_uncapped(route if is_unanswered else None)
 
     def _tally_sale(self, charge: Charge) -> None:
         """A joined provider's cost is not the seller's."""

@@ -89,6 +89,9 @@ class Reserver:
         if request.is_cap_added and room > 0:
             request.cap = min(request.cap, room)
         plan.first = plan.first or (plan.upstream, bound, request.output_bound)
+        if request.is_cap_added and plan.caller.payer is not None:  # `HoldSizer` fits it to funds
+            highest = request.route.default_cap
+            request.cap = min(highest, room) if room > 0 else highest
         hold = await self._hold(plan, bound)
         request.id, plan.attempts = hold.id.hex(), plan.attempts + 1
         if request.prompt.files and plan.upstream.provider.payee.is_own:

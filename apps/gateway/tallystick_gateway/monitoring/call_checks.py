@@ -56,6 +56,7 @@ class CallChecks:
         keys += [findings.offer_key(kind, each) for kind in _OF_OFFERS for each in selling]
         keys += [findings.failures_key(each, index) for each in selling for index in workers]
         keys += map(findings.cost_key, selling)
+        keys += map(findings.cap_key, selling)
         yield from filter(None, map(findings.get, keys))
         failing: dict[str, tuple[Problem, list[str]]] = {}
         for each in selling:

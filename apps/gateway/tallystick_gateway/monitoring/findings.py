@@ -41,6 +41,11 @@ class Findings:
         """New prices end the finding."""
         return _key(upstream.model, upstream.id, sorted((upstream.route.prices or {}).items()))
 
+    def cap_key(self, upstream: Upstream) -> str:
+        """A new default cap ends the finding."""
+        route = upstream.route
+        return _key(upstream.model, upstream.id, route.base_cap, route.default_cap)
+
     def offer_key(self, kind: ProblemKind, upstream: Upstream) -> str:
         return _key(kind.name, upstream.model, upstream.provider.name)
 

@@ -45,6 +45,8 @@ class TallyChecks:
         findings = self._findings
         for upstream in self._catalog.upstreams:
             findings.put(findings.failures_key(upstream, self._index), _many_failures(upstream))
+            if call_count := upstream.health.tally.uncapped_count:
+                findings.judge(findings.cap_key(upstream), _low_cap(upstream), call_count)
         # A server's list of models has the currency of the costs that it reports.
         resold = [each.route for each in self._catalog.upstreams if each.health.tally.sales]
         await read_lists(self._facts, resold, limits.DISCOVERY_S)
@@ -64,6 +66,12 @@ class TallyChecks:
             percent=round(100 * share),
             prices=upstream.route.prices,  # so that marking it as done accepts only these prices
         )
+
+
+def _low_cap(upstream: Upstream) -> Problem | None:
+    if not upstream.health.tally.has_unanswered(upstream.route):
+        return None
+    return ProblemKind.CAP_BEFORE_ANSWER.of(model=upstream.model, tokens=upstream.route.default_cap)
 
 
 def _many_failures(upstream: Upstream) -> Problem | None:

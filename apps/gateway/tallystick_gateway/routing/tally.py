@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from tallystick_gateway import limits
 from tallystick_gateway.apis.vendor_cost import VendorCost
 from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.settings import Route
 
 # An invalid request, a missing API or a slow model has these results on a healthy server too.
 _NOT_COUNTED: Final = {ServerFault.REFUSED, ServerFault.NO_MODEL, ServerFault.TIMEOUT}
@@ -37,6 +38,7 @@ class Tally:
         streak: The number of failures since the last served call.
         sales: The revenue in minor units and the cost of the latest calls with a reported cost.
         sale_count: The number of such calls so far.
+        uncapped_count: The number of served calls that got the route's default cap.
     """
 
     def __init__(self) -> None:
@@ -44,7 +46,8 @@ class Tally:
         self.streak = 0
         self._served_cap, self._served_cap_at = 0, 0.0  # the highest of the recent calls
         self.sales = deque[tuple[int, VendorCost]](maxlen=limits.TALLY_SALES)
-        self.sale_count = 0
+        self.sale_count = self.uncapped_count = 0
+        self._cut_off_by = deque[Route | None](maxlen=limits.TALLY_CALLS)
         # Each customer's latest calls, so that a busy customer does not hide another's failures.
         self._calls: dict[bytes, deque[tuple[float, ServerFault | None]]] = {}
         # When the latest few customers have failed, since the last served call.
@@ -70,6 +73,15 @@ class Tally:
     def add_sale(self, revenue: int, cost: VendorCost) -> None:
         self.sales.append((revenue, cost))
         self.sale_count += 1
+
+    def add_uncapped(self, cut_off_by: Route | None) -> None:
+        """Counts a call that named no cap, with its route if that cap left it without an answer."""
+        self._cut_off_by.append(cut_off_by)
+        self.uncapped_count += 1
+
+    def has_unanswered(self, route: Route) -> bool:
+        """Whether this route's default cap has left one of the latest calls without an answer."""
+        return route in self._cut_off_by
 
     def forget_calls(self) -> None:
         """Starts `failing_calls` again, after the likely cure of the failures so far."""

@@ -19,6 +19,7 @@ from tallystick_gateway.facts.costs import rate_of, read_rates
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.settings_file import editing, saved_settings, valid_route
 from tallystick_gateway.settings import FREE, Settings
+from tallystick_gateway.settings.routes import DefaultOutput
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.providers import ProviderStore
@@ -38,7 +39,7 @@ class NewModel:
     image_tokens: int = 0
     max_input: int | None = None
     listed_as: str | None = None
-    default_output: int | None = None
+    default_output: DefaultOutput | None = None
 
 
 class OwnModels:
@@ -103,7 +104,7 @@ class OwnModels:
             audit_log.record(edit.change, "prices.changed", model, before=old, after=new)
         return True
 
-    def set_limits(self, model: str, values: Mapping[str, int | None]) -> None:
+    def set_limits(self, model: str, values: Mapping[str, int | str | None]) -> None:
         """Changes limits such as `max_input`. None restores a setting's default."""
         with editing(self._database) as edit:
             table = edit.table(model)

@@ -3,14 +3,16 @@
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Annotated, Final, Literal, Self
+from typing import Annotated, Final, Literal, Self, TypeAlias
 from urllib.parse import urlsplit
 
 from pydantic import (
     BeforeValidator,
     Field,
     PrivateAttr,
+    ValidationError,
     ValidationInfo,
+    ValidatorFunctionWrapHandler,
     field_validator,
     model_validator,
 )
@@ -26,6 +28,8 @@ from tallystick_gateway.settings.validators import (
     check_order,
 )
 
+AUTO: Final = "auto"
+DefaultOutput: TypeAlias = Annotated[int, Field(gt=0, le=10_000_000)] | Literal["auto"]
 _METERS: Final = {meter.label: meter for meter in Meter}
 # Settings that belong to one server or to the whole model, and those that belong to one provider.
 _NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
@@ -53,7 +57,8 @@ class Route(Section):
             has `upstreams`, or sets rules for the providers that have joined.
         max_output: The most output tokens of one response. 0 for an embedding or reranking model.
         default_output: The output cap of a call that names none, up to `max_output`. The cap is
-            sent upstream, and sizes the call's hold. If unset: `max_output`.
+            sent upstream, and sizes the call's hold. `"auto"` fits it to the customer's funds. If
+            unset: `max_output`.
         model: The model's name on the server, if it is not the route's name.
         sold_as: The model's name on the provider's rate card, if it is not the route's name.
         prices: The price of a million tokens of each meter, in the gateway's unit, such as `{ input
@@ -115,7 +120,7 @@ class Route(Section):
 
     upstream: str = ""
     max_output: int = Field(ge=0, le=10_000_000)
-    default_output: int | None = Field(default=None, gt=0, le=10_000_000)
+    default_output: DefaultOutput | None = None
     model: str | None = None
     sold_as: str | None = None
     prices: dict[str, Price] | None = None
@@ -161,6 +166,14 @@ class Route(Section):
             return upstreams
         return [inherited(info.data, x) | x if isinstance(x, dict) else x for x in upstreams]
 
+    @field_validator("default_output", mode="wrap")
+    @classmethod
+    def _is_cap(cls, value: object, validate: ValidatorFunctionWrapHandler) -> object:
+        try:
+            return validate(value)
+        except ValidationError:
+            raise ValueError('must be "auto" or a number from 1 to 10,000,000') from None
+
     @model_validator(mode="after")
     def _has_upstream(self) -> Self:
         if not (self.upstream or self.upstreams or self.model_fields_set & _FOR_JOINED):
@@ -186,8 +199,16 @@ class Route(Section):
 
     @property
     def default_cap(self) -> int:
-        """The output cap of a call that names none."""
-        return min(self.default_output or self.max_output, self.max_output)
+        """The highest output cap of a call that names none."""
+        cap = limits.MAX_AUTO_CAP if self.default_output == AUTO else self.default_output
+        return min(cap or self.max_output, self.max_output)
+
+    @property
+    def base_cap(self) -> int:
+        """The output cap of a call that names none, if the customer's funds are low or unknown."""
+        if self.default_output == AUTO:
+            return min(limits.MIN_AUTO_CAP, self.max_output)
+        return self.default_cap
 
     def within(self, networks: frozenset[str]) -> Self:
         """Returns a copy whose host name may resolve only into these kinds of network."""
