@@ -151,7 +151,7 @@ def test_a_routers_real_costs_are_listed_and_ordinary_calls_hold_little(seller, 
         card(LONG_OUTPUT).get_by_text("Token limits and images").click()
         submit(seller, "Save token limits", card(LONG_OUTPUT), default_output="")
         check_in_both_languages(seller, origin, "own-prices", "4.23 USD")
-        submit(seller, "Set the default to 4,096 tokens")
+        submit(seller, "Set the default to auto")
         assert "about 0.136 USD" in card(LONG_OUTPUT).text_content()
 
 

@@ -131,6 +131,7 @@ class Request:
         size_bytes: The size of all that is forwarded, without images and PDFs.
         cap: The most output tokens of one choice; 0 for an API without output.
         is_cap_added: Whether the gateway chose the cap, and may therefore lower it.
+        base_cap: The cap that the gateway adds if the funds are low or unknown.
         thinking_tokens: What each choice may spend on thinking beyond the cap.
         choices: How many choices there are, over all prompts.
         prompts: How many prompts there are.
@@ -163,6 +164,7 @@ class Request:
     id: str = ""
     max_file_tokens: int = 0
     share: ResponseBudget | None = None
+    base_cap: int = 0
 
     @property
     def output_bound(self) -> int:
@@ -269,7 +271,8 @@ class Api(ABC):
                 if given.get(x) != _UNLIMITED
             ]
             request.asked_cap = min(filter(None, caps), default=0)
-            request.cap = min(request.asked_cap or route.base_cap, route.max_output)
+            request.base_cap = route.base_cap
+            request.cap = min(request.asked_cap or request.base_cap, route.max_output)
             request.is_cap_added = not request.asked_cap
             request.is_stream = request_allowlist.boolean(given, "stream")
             counts = (

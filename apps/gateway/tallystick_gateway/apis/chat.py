@@ -269,16 +269,7 @@ class ChatReader(ResponseParser):
         Raises:
             UpstreamError: It is an error, or is malformed.
         """
-        choices = chunk.get("choices") or ()
-        if chunk.get("error") or (not choices and _is_bare_error(chunk)):
-            raise upstream_error(self._request.route, self._request.model, chunk)
-        if choices and (type(choices) is not list or len(choices) > limits.MAX_INPUTS):
-            raise malformed_response()
-        for choice in choices:  # no text of a failed chunk is delivered, so none may be counted
-            if type(choice) is not dict:
-                raise malformed_response()
-            if choice.get("finish_reason"):
-                self._check_finish(choice)
+        choices = self._checked_choices(chunk)
         finishes, index = False, None
         for choice in choices:
             if type(index := choice.get("index") or 0) is not int:
@@ -295,13 +286,23 @@ class ChatReader(ResponseParser):
             self._add_usage(usage, index if len(choices) == 1 and not is_whole else None)
         return finishes
 
-    def _check_finish(self, choice: Json) -> None:
-        reason = choice["finish_reason"]
-        if reason == "error":
-            raise upstream_error(self._request.route, self._request.model, choice)
-        if reason in ABORT_REASONS or choice.get("native_finish_reason") in ABORT_REASONS:
-            raise CallAborted
-        self.has_reached_cap |= reason == "length"
+    def _checked_choices(self, chunk: Json) -> list[Json]:
+        """Raises any choice's failure first, because no text of such a chunk is delivered."""
+        choices = chunk.get("choices") or []
+        if chunk.get("error") or (not choices and _is_bare_error(chunk)):
+            raise upstream_error(self._request.route, self._request.model, chunk)
+        if type(choices) is not list or len(choices) > limits.MAX_INPUTS:
+            raise malformed_response()
+        for choice in choices:
+            if type(choice) is not dict:
+                raise malformed_response()
+            if reason := choice.get("finish_reason"):
+                if reason in ABORT_REASONS or choice.get("native_finish_reason") in ABORT_REASONS:
+                    raise CallAborted
+                if reason == "error":
+                    raise upstream_error(self._request.route, self._request.model, choice)
+                self.has_reached_cap |= reason == "length"
+        return choices
 
     def end_stream(self, summary: ChargeReport) -> bytes:
         last, events = self._held_back or self._empty_chunk(), b""

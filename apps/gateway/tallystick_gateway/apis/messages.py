@@ -116,7 +116,7 @@ _TEXT_BLOCKS: Final = request_allowlist.text_or(
         )
     )
 )
-_MEDIA: Final = _with_cache_control(
+_TEXT_AND_IMAGE: Final = _with_cache_control(
     {
         "text": {"text": text},
         "image": {
@@ -125,11 +125,20 @@ _MEDIA: Final = _with_cache_control(
             ),
             "transformations": option,
         },
+    }
+)
+_DOCUMENT_BLOCKS: Final = request_allowlist.text_or(
+    request_allowlist.array(
+        request_allowlist.tagged(_TEXT_AND_IMAGE, request_allowlist.refuse_part)
+    )
+)
+_MEDIA: Final = _TEXT_AND_IMAGE | _with_cache_control(
+    {
         "document": {
             "source": request_allowlist.tagged(
                 {
                     "text": {"media_type": label, "data": extra},
-                    "content": {"content": _TEXT_BLOCKS},
+                    "content": {"content": _DOCUMENT_BLOCKS},
                     "base64": {"media_type": _pdf_type, "data": RequestBuilder.add_pdf},
                 },
                 _other_source,
@@ -312,16 +321,12 @@ class MessageReader(ResponseParser):
             if self._usage:
                 self._body["usage"] = self._usage
         elif kind == "message_delta":
-            delta = as_object(event.get("delta"))
-            self._last_delta = {**event, "delta": self._last_delta["delta"] | delta}
-            self.is_complete |= bool(delta.get("stop_reason"))
-            self._add_usage(event.get("usage"))
-            if delta.get("stop_reason"):
-                self._check_stop(delta, has_output=self._tracker.has_output)
+            self._read_last_delta(event)
             return b""
         elif kind in {"message_stop", "done"}:
             if not self.is_complete:
-                self._check_stop(self._last_delta["delta"], has_output=self._tracker.has_output)
+                has_output = self._tracker.has_output or self.has_begun
+                self._check_stop(self._last_delta["delta"], has_output=has_output)
             self.is_done = True
             self.is_complete |= kind == "message_stop"
             self._body, self._blocks = self.response(), {}  # if this fails, nothing is charged
@@ -358,6 +363,14 @@ class MessageReader(ResponseParser):
         content = [_assemble_block(*each, self.parse) for each in self._blocks.values()]
         body = {**self._body, **self._last_delta["delta"]}
         return {**body, "content": content} if content else body
+
+    def _read_last_delta(self, event: Json) -> None:
+        delta = as_object(event.get("delta"))
+        self._last_delta = {**event, "delta": self._last_delta["delta"] | delta}
+        self._add_usage(event.get("usage"))
+        if delta.get("stop_reason"):
+            self._check_stop(delta, has_output=self._tracker.has_output)
+            self.is_complete = True
 
     def _check_stop(self, ending: Json, *, has_output: bool) -> None:
         """Raises CallAborted if a message or its last delta shows that the server gave up.

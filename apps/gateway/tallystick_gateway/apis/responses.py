@@ -37,6 +37,7 @@ _FORMAT_FLAGS: Final = {
     "x-openai-internal-codex-responses-lite": "true",
     "x-codex-beta-features": "remote_compaction_v2",
 }
+_MIN_COMPACTION_CAP: Final = 20_000  # OpenAI refuses a compaction with a lower cap
 _LAST_EVENTS: Final = frozenset(
     {"response.completed", "response.incomplete", "response.failed", "response.cancelled"}
 )
@@ -85,6 +86,10 @@ class Responses(Api):
         """Finishes parsing a request, and tells the model server not to store the response."""
         super().complete(request, given)
         request.fields["store"] = False
+        last_items = objects_in(request.fields["input"][-1:])
+        if request.is_cap_added and any(x["type"] == "compaction_trigger" for x in last_items):
+            needed = min(_MIN_COMPACTION_CAP, request.route.default_cap)
+            request.cap = request.base_cap = max(request.cap, needed)
 
     def forwarded_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
         return {name: x for name, x in _FORMAT_FLAGS.items() if x in headers.get(name, "")}

@@ -109,6 +109,8 @@ def upstream_error(
     """
     error = as_object(body.get("error")) or body
     status = status or _status_of(error, *(_name(route, error.get(x)) for x in ("code", "type")))
+    if status == 403 and "flagged_input" in as_object(error.get("metadata")):  # OpenRouter
+        status, body = 400, {"message": "The vendor's moderation refused the prompt."}
     converted = _convert(route, model, body, status, retry_after)
     converted.is_refusal = 400 <= status < 500
     text = str(error)[: limits.MAX_ERROR_BYTES]
@@ -166,8 +168,6 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
     raw = str(as_object(error.get("metadata")).get("raw"))  # OpenRouter wraps a vendor's error
     detail = _name(route, as_object(error.get("details")).get("error_code"))  # Anthropic
     names = f"{code} {kind} {detail} {_name(route, error.get('status'))}"
-    if status == 403 and "flagged_input" in as_object(error.get("metadata")):  # OpenRouter
-        return UpstreamError(400, "refused_upstream", "The vendor's moderation refused the prompt.")
     if found := _account_error(status, names, f"{message} {raw[: limits.MAX_ERROR_BYTES]}"):
         return found
     is_context = _CONTEXT.search(f"{code} {kind} {message}")

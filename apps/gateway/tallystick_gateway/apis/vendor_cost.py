@@ -64,8 +64,8 @@ def find_cost(event: Json, earlier: VendorCost | None) -> VendorCost | None:
     found = []
     for owner in outer + objects_in(inner):
         found.append(read_cost(as_object(owner.get("usage"))))
-        for metadata in objects_in([owner.get(name) for name in _ROUTER_METADATA]):
-            found.append(_in_usd(as_object(metadata.get("gateway")).get("cost")))  # Vercel
+        metadata = objects_in([owner.get(name) for name in _ROUTER_METADATA])  # Vercel
+        found += [_in_usd(as_object(each.get("gateway")).get("cost")) for each in metadata]
     return max(filter(None, [*found, earlier]), key=lambda x: bool(x.unit), default=None)
 
 

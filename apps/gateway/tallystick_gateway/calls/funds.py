@@ -102,7 +102,7 @@ class HoldSizer:
         if for_output >= amount - prompt_cost:
             return False
         cap = request.cap * for_output // (amount - prompt_cost)
-        request.cap = max(cap, request.route.base_cap)
+        request.cap = max(cap, request.base_cap)
         return True
 
     def fit_max_cost(
@@ -177,7 +177,7 @@ def _advice(request: Request, fit: int | None) -> str:
 
 def _is_above_base(request: Request) -> bool:
     """Whether the request has an automatic cap that depends on the payer's allowance."""
-    return request.is_cap_added and request.cap > request.route.base_cap
+    return request.is_cap_added and request.cap > request.base_cap
 
 
 def _affordable_cap(

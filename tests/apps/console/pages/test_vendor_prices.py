@@ -71,6 +71,13 @@ def test_a_new_model_is_sold_below_cost_only_after_a_warning(shop, seller, vendo
     assert saved(shop, "mine").listed_as == ""
 
 
+def test_a_model_that_the_catalog_lacks_gets_room_to_reason(shop, seller, vendor):
+    form = seller.post("/servers/choose", server=vendor.url, model="gpt-99")
+    assert send(seller, form, kind="chat", input="1", output="1").status_code == 303
+    route = saved(shop, "gpt-99")
+    assert (route.default_output, route.default_cap) == ("auto", 32_768)
+
+
 def test_another_currency_gets_no_markup_and_no_warning(seller, vendor):
     form = seller.post("/servers/choose", server=vendor.url, model="euro")
     assert "neither calculated" in form.text

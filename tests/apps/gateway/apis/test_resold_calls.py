@@ -14,6 +14,8 @@ from tallystick_gateway.upstreams.estimates import new_tracker
 GIVEN = {"model": "m", "messages": HELLO, "input": "Hello!", "prompt": "Hello!"}
 COSTS = {"cost": 0.4711, "estimated_cost": 0.4711, "cost_details": {"upstream": 0.4711}}
 USAGE = {"usage": {"input_tokens": 3, "output_tokens": 1} | COSTS}
+ROUTER = {"provider_metadata": {"gateway": {"cost": "0.4711", "routing": {"provider": "p4711"}}}}
+OTHERS = {"metadata": {"totalCost": 4711}, "x_pricing": {"amount": 4711}}
 
 
 def parse(api, default_output=None, **fields):
@@ -36,6 +38,11 @@ def test_the_default_cap_is_below_the_ceiling(api):
         ("chat/completions", [{"choices": [{"finish_reason": "stop"} | USAGE]}]),
         ("chat/completions", [{"choices": [{"finish_reason": "stop"}], "x_groq": USAGE}]),
         ("chat/completions", [{"choices": [], "cost": 0.4711} | USAGE]),
+        ("chat/completions", [{"choices": [{"delta": ROUTER, "finish_reason": "stop"}]} | OTHERS]),
+        ("chat/completions", [{"choices": [{"message": ROUTER}]}]),
+        ("completions", [{"choices": [{"text": "Hi"} | ROUTER]}]),
+        ("messages", [{"type": "message_delta"} | ROUTER]),
+        ("responses", [{"type": "response.completed", "response": {"output": [ROUTER]} | ROUTER}]),
         (
             "messages",
             [{"type": "message_start", "message": USAGE}, {"type": "message_delta"} | USAGE],
@@ -55,3 +62,26 @@ def test_a_vendors_cost_is_read_but_not_forwarded(api, events, is_stream):
     sent = b"".join(reader.read_event(json.dumps(each).encode()) for each in events)
     sent += reader.end_stream(charge) if is_stream else reader.response_body(charge)
     assert (str(reader.vendor_cost.amount), b"4711" in sent) == ("0.4711", False)
+
+
+OWN = {"cost": 815, "price": 815}
+
+
+@pytest.mark.parametrize(
+    ("api", "body"),
+    [
+        ("chat/completions", {"choices": [{"message": {"tool_calls": [{"function": OWN}]}}]}),
+        ("completions", {"choices": [{"text": "cost", "logprobs": {"top_logprobs": [OWN]}}]}),
+        ("messages", {"content": [{"type": "tool_use", "input": OWN}], "stop_reason": "tool_use"}),
+        ("responses", {"output": [], "metadata": OWN}),
+        ("responses", {"output": [], "tools": [{"parameters": {"properties": OWN}}]}),
+        ("embeddings", {"data": [OWN]}),
+    ],
+)
+def test_a_whole_response_loses_the_cost_and_keeps_the_customers_own_fields(api, body):
+    route = Route(upstream="http://127.0.0.1:1/v1", max_output=9 * APIS[api].generates)
+    request = APIS[api].parse({x: GIVEN[x] for x in ("model", *APIS[api].required)}, {"m": route})
+    reader = APIS[api].reader(request, new_tracker(request))
+    reader.read_body(json.dumps(body | USAGE | ROUTER).encode())
+    sent = reader.response_body(ChargeReport(Usage({}), "1", {}))
+    assert (b"4711" in sent, sent.count(b"815"), reader.vendor_cost.unit) == (False, 2, "USD")

@@ -1,4 +1,4 @@
-"""Each request field of the vendors' SDKs is forwarded, refused, or dropped for a listed reason.
+"""Each request field of the vendors' SDKs is forwarded, or refused or dropped for a listed reason.
 
 A dropped field changes a call that is still charged, so a new one in an SDK needs a decision.
 """
@@ -36,7 +36,7 @@ DROPPED = {
         web_search\w* web_fetch\w* file_search\w* code_interpreter\w* code_execution_\d+ mcp\w*
         image_generation\w* advisor_\d+ tool_search\w* programmatic_tool_calling clock\w* video_\w+
         tools\[\].shell server_tool_use \w+_tool_result fallbacks prediction ^context_management
-        edits\[\]
+        edits\[\] definition.shell
     """,
     "it only concerns such tools": r"""
         caller allowed_callers max_tool_calls input\[\].environment reasoning.experimental
@@ -53,6 +53,19 @@ DROPPED = {
         server_timeout_minutes
     """,
 }
+REFUSED = {
+    "it belongs to a tool or a mode that the server runs": r"""
+        mcp_\w+ clock_call_output program program_output reasoning_deadline container fallback
+        ^compaction content\[\].compaction
+    """,
+    "it refers to what is stored on the server": """
+        previous_response_id conversation item_reference ^prompt background thread resumption
+        file_id source.file container_upload
+    """,
+    "the server would fetch content of unknown size": "file_url source.url",
+    "no hold bounds audio or video": r"audio input_audio modalities input_video\w+ video_\w+",
+    "it has another price": "service_tier speed inference_geo reasoning.mode",
+}
 STRINGS = {"url": "data:image/png;base64,AA", "image_url": "data:image/png;base64,AA", "model": "m"}
 
 
@@ -60,22 +73,31 @@ STRINGS = {"url": "data:image/png;base64,AA", "image_url": "data:image/png;base6
 def samples(kind, name="", depth=0):
     """Returns values of a type that together have each of its fields and variants."""
     origin, arguments = get_origin(kind), get_args(kind)
-    if is_typeddict(kind) and depth < 5:
+    if is_typeddict(kind) and depth < 7:
         fields = {x: samples(each, x, depth + 1) for x, each in get_type_hints(kind).items()}
         base = {x: fields[x][0] for x in ("type", "role") if x in fields}
         return [base | {x: value} for x, values in fields.items() for value in values]
+    if name == "data":  # also accepts a file, which the SDK encodes
+        return ["AAAA"]
     if origin is Literal:
         return list(arguments)
     if origin in {Union, UnionType}:
-        return [x for each in arguments if each is not NoneType for x in samples(each, name, depth)]
+        # Without the models of responses, which repeat the other variants.
+        variants = [x for x in arguments if x is not NoneType and not hasattr(x, "model_fields")]
+        return [x for each in variants for x in samples(each, name, depth)]
     if origin in {list, Iterable, Sequence}:
         return [[each] for each in samples(arguments[0], name, depth)]
     return [{str: STRINGS.get(name, "AAAA"), int: 1, float: 0.5, bool: True}.get(kind, {})]
 
 
+def unexplained(paths, reasons):
+    known = re.compile(rf"(^|\.)({'|'.join(' '.join(reasons.values()).split())})$")
+    return sorted(each for each in paths if not known.search(each))
+
+
 @pytest.mark.parametrize("path", TYPES)
-def test_no_field_of_an_sdk_is_dropped_without_a_reason(path):
-    api, dropped, accepted = APIS[path], set(), 0
+def test_no_field_of_an_sdk_is_dropped_or_refused_without_a_reason(path):
+    api, dropped, refused, accepted = APIS[path], set(), set(), 0
     route = Route(upstream="http://127.0.0.1/v1", max_output=9 * api.generates, image_tokens=9)
     (field,) = api.required
     base = {field: [{"role": "user", "content": "Hi"}] if field == "messages" else "Hi"}
@@ -85,11 +107,11 @@ def test_no_field_of_an_sdk_is_dropped_without_a_reason(path):
             given.setdefault("tool_choice", "none")
         try:
             dropped |= api.parse(given, {"m": route}).prompt.dropped.keys()
-        except ApiError:
+        except ApiError as error:
+            refused.add(".".join([error.param, *re.findall("The type '(.*?)'", error.message)]))
             continue
         accepted += 1
-    known = re.compile(rf"(^|\.)({'|'.join(' '.join(DROPPED.values()).split())})$")
-    assert not sorted(each for each in dropped if not known.search(each))
+    assert unexplained(dropped, DROPPED) + unexplained(refused, REFUSED) == []
     assert accepted > len(requests) / 4
 
 

@@ -257,3 +257,13 @@ async def test_a_lagging_event_loop_is_reported_as_overload(place, monkeypatch):
         health = await place.post(gateway, "/health", None)
         hogging.cancel()
     assert (health.status, health.json["load"]) == (503, "overloaded")
+
+
+async def test_a_flagged_prompt_is_the_clients_error_and_a_brief_402_keeps_its_header(place):
+    model, metadata = place.model, {"reasons": ["violence"], "flagged_input": "Hello!"}
+    async with Gateway(place.settings()) as gateway:
+        model.status, model.refusal = 403, {"error": {"message": "Flagged", "metadata": metadata}}
+        assert (await place.chat(gateway)).error == (400, "refused_upstream")
+        model.status, model.refusal, model.refusal_headers = 402, {}, {"Retry-After": "7"}
+        reply = await place.chat(gateway)
+        assert (reply.status, reply.headers["Retry-After"]) == (502, "7")

@@ -23,6 +23,7 @@ from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.monitoring.findings import Findings
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.routing.health import UpstreamHealth
+from tallystick_gateway.routing.tally import Tally
 from tallystick_gateway.store import status
 
 __all__ = ["hub", "quick_tests", "receiver"]
@@ -278,3 +279,35 @@ async def test_a_server_whose_calls_succeed_is_up(place, server, monkeypatch, fa
             reply = await place.post(gateway, "/ready/gateway", None)
             assert (reply.status, [*reply.json]) == (200, ["ledger", "journal", "database"])
             await server.start()
+
+
+async def test_a_server_that_scales_to_zero_gets_only_customers_calls(place, server):
+    place.model.status, server.failure = 503, error(503, "Starting")
+    route = {"scales_to_zero": True, "listed_as": "gpt-4o"}
+    route["upstreams"] = [{"upstream": server.url, "scales_to_zero": False}]
+    async with Gateway(place.settings(route)) as gateway:
+        for path in ("models", "/health", "/ready"):
+            assert (await place.post(gateway, path, None)).status == 200
+        await place.chat(gateway)
+        async with cured(place.directory, ProblemKind.SERVER_FAILS, server.url):
+            server.failure = None
+    assert (len(place.model.asked), place.model.tests, place.model.probes) == (1, [], [])
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+@pytest.mark.parametrize("api", ["chat/completions", "responses", "messages"])
+async def test_a_cap_that_leaves_no_answer_is_listed_until_it_is_raised(
+    place, api, is_stream, monkeypatch
+):
+    cut_off, add = [], Tally.add_uncapped
+    monkeypatch.setattr(Tally, "add_uncapped", lambda x, y: cut_off.append(bool(y)) or add(x, y))
+    place.model.mode, body = "vllm", {"messages": HELLO, "input": "Hi", "stream": is_stream}
+    async with AsyncExitStack() as stack:
+        low = place.settings({"default_output": 10, "running_usage": False})
+        gateway = await stack.enter_async_context(Gateway(low))
+        for place.model.reasoning, cap in ((8, None), (20, 10), (20, None)):
+            await place.post(gateway, api, body | {"max_tokens": cap})
+        assert cut_off == [False, True]
+        async with cured(place.directory, ProblemKind.CAP_BEFORE_ANSWER, "10 tokens"):
+            await stack.aclose()
+            await stack.enter_async_context(Gateway(place.settings({"default_output": "auto"})))

@@ -49,7 +49,7 @@ def test_many_calls_fail(fault, calls, count):
         ({"cost": 2e-05}, "", False),
         ({"cost": 2e-05}, "EUR", False),
         ({"cost": 2e-05, "currency": "CNY"}, "USD", False),
-        ({"estimated_cost": 2e-05}, "USD", False),
+        ({"estimated_cost": 2e-05}, "USD", True),
         *(({"cost": x}, "USD", False) for x in (0, -1, True, "NaN", 1e300, [1], {}, None)),
     ],
 )

@@ -1,0 +1,157 @@
+"""Requests in the shapes of Codex and Claude Code, and of their future versions."""
+
+import json
+
+import pytest
+from tests.apps.gateway.conftest import HELLO
+
+from tallystick_gateway import Route
+from tallystick_gateway.apis import APIS
+from tallystick_gateway.apis.bounded_usage import tools_of
+from tallystick_gateway.errors import ApiError
+
+LONG = "x" * 5_000
+FUNCTION = {"type": "function", "name": "add", "description": LONG, "parameters": {}}
+NAMESPACE = {"type": "namespace", "name": "sums", "tools": [FUNCTION]}
+SEARCH = {"call_id": "c", "execution": "client"}
+SEALED = {"type": "encrypted_content", "encrypted_content": LONG}
+NEW = {"type": "hologram", "scene": {"text": LONG}}
+HOSTED = [
+    *({"type": x} for x in ("web_search_2031", "mcp", "tool_search", "openrouter:web_search")),
+    {"type": "shell", "environment": {"type": "container_auto"}},
+    {"type": "hologram", "execution": "server"},
+]
+
+
+def parse(api, fields=(), default_output="auto", **given):
+    route = Route(
+        upstream="http://127.0.0.1:1/v1",
+        max_output=99_000,
+        fields=fields,
+        default_output=default_output,
+    )
+    return APIS[api].parse({"model": "m", APIS[api].required[0]: HELLO} | given, {"m": route})
+
+
+def items(*values):
+    return "responses", {"input": [*values]}
+
+
+def blocks(*values):
+    return "messages", {"messages": [{"role": "user", "content": [*values]}]}
+
+
+def addition(tool):
+    return {"type": "tool_addition", "tool": {"type": "tool_definition", "definition": tool}}
+
+
+def assert_forwarded_and_held(request, given):
+    assert {name: request.fields[name] for name in given} == given
+    assert not request.prompt.dropped
+    assert request.prompt_bound() > len(LONG)
+
+
+@pytest.mark.parametrize(
+    ("api", "given"),
+    [
+        items({"type": "additional_tools", "role": "developer", "tools": [NAMESPACE]}),
+        items({"type": "agent_message", "author": "/a", "recipient": "/b", "content": [SEALED]}),
+        items({"type": "function_call", "arguments": LONG, "encrypted_function_args": ["a"]}),
+        items({"type": "tool_search_call", "arguments": {"query": LONG}} | SEARCH),
+        items({"type": "tool_search_output", "tools": [NAMESPACE]} | SEARCH),
+        items(SEALED | {"type": "context_compaction"}, {"type": "compaction_trigger"}),
+        items(
+            {"type": "configuration_update", "reasoning": {"effort": "high"}},
+            {"type": "configuration_update", "tools": {"add": [{"definition": FUNCTION}]}},
+            {
+                "type": "configuration_update",
+                "tools": {"remove": [{"type": "custom", "name": "a"}]},
+            },
+        ),
+        ("responses", {"tools": [{"type": "tool_search", "execution": "client"}, FUNCTION]}),
+        blocks(
+            addition({"name": "add", "description": LONG}),
+            {"type": "tool_removal", "tool": {"type": "tool_reference", "name": "add"}},
+        ),
+        blocks(
+            {"type": "search_result", "title": "a", "content": [{"type": "text", "text": LONG}]}
+        ),
+    ],
+)
+def test_what_the_client_runs_is_forwarded_and_held(api, given):
+    assert_forwarded_and_held(parse(api, **given), given)
+
+
+@pytest.mark.parametrize(
+    ("entry", "api", "given"),
+    [
+        ("input[].hologram", *items(NEW)),
+        ("input[].hologram", *blocks(NEW)),
+        ("tools[].hologram", *items({"type": "additional_tools", "tools": [NEW]})),
+        *(
+            ("tools[].hologram", x, {"tools": [NEW]})
+            for x in ("responses", "messages", "chat/completions")
+        ),
+    ],
+)
+def test_the_entry_that_a_refusal_names_admits_the_type(entry, api, given):
+    with pytest.raises(ApiError) as caught:
+        parse(api, ["hologram"], **given)
+    assert f"`{entry}`" in caught.value.message
+    request = parse(api, [entry], **given)
+    assert_forwarded_and_held(request, given)
+    assert request.prompt_estimate() > 1_000
+    assert entry not in parse(api, [entry], **given | {entry: 1}).fields
+
+
+@pytest.mark.parametrize("tool", HOSTED)
+def test_a_servers_tool_gets_through_nowhere(tool):
+    fields, tools = [f"tools[].{tool['type']}", "input[].box", "tools[].box"], [tool, FUNCTION]
+    for api, given in (
+        ("responses", {"tools": [tool, {"type": "box", "tools": tools}]}),
+        items({"type": "additional_tools", "tools": [tool, NAMESPACE | {"tools": tools}]}),
+        items({"type": "tool_search_output", "tools": tools} | SEARCH),
+        items({"type": "configuration_update", "tools": {"replace": [{"definition": tool}]}}),
+        items({"type": "configuration_update", "tools": {"add": [{"reference": {"type": "mcp"}}]}}),
+        items({"type": "box", "tools": tools}),
+        blocks(addition(tool)),
+    ):
+        request = parse(api, fields, **given)
+        assert f'"{tool["type"]}"' not in json.dumps(request.fields)
+        assert request.prompt.dropped
+
+
+@pytest.mark.parametrize(
+    "item",
+    [
+        {"type": "item_reference", "id": "a"},
+        {"type": "mcp_approval_response"},
+        {"type": "program"},
+        {"type": "hologram", "parts": [{"file_id": "a"}]},
+    ],
+)
+def test_state_on_the_server_cannot_be_admitted(item):
+    with pytest.raises(ApiError) as caught:
+        parse("responses", [f"input[].{item['type']}"], input=[item])
+    assert "`fields`" not in caught.value.message
+
+
+def test_tools_within_the_input_count_as_tools():
+    options = {"tool_choice": "required", "parallel_tool_calls": False}
+    item = {"type": "additional_tools", "tools": [FUNCTION]}
+    request = parse("responses", input=[item], tools=[{"type": "web_search"}], **options)
+    assert options.items() <= request.fields.items()
+    assert tools_of(request) == [FUNCTION]
+
+
+def test_an_automatic_cap_allows_a_compaction():
+    given = {"input": [*HELLO, {"type": "compaction_trigger"}]}
+    assert parse("responses", **given).cap == 20_000
+    assert parse("responses", default_output=50, **given).cap == 50
+    assert parse("responses", max_output_tokens=50, **given).cap == 50
+
+
+def test_only_the_headers_about_the_format_are_forwarded():
+    lite = {"x-openai-internal-codex-responses-lite": "true"}
+    others = {"x-codex-exclude": "usage", "x-codex-beta-features": "fast", "openai-project": "a"}
+    assert APIS["responses"].forwarded_headers(lite | others) == lite

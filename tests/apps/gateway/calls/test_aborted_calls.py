@@ -1,0 +1,78 @@
+"""A call that the server aborts with status 200 has failed."""
+
+import json
+
+import pytest
+from tests.apps.gateway import fake_model
+from tests.apps.gateway.conftest import HELLO
+
+from tallystick_gateway import Gateway
+from tallystick_gateway.apis import APIS
+
+PROMPTS = {"messages": HELLO, "input": "Hello!", "prompt": "Hello!"}
+USAGE = {"usage": {"input_tokens": 77, "output_tokens": 0}}
+EACH_API = pytest.mark.parametrize("api", [x for x, api in APIS.items() if api.generates])
+
+
+def aborted_body(api, text):
+    content = [{"type": "text", "text": text}]
+    choice = {"text": text, "message": {"content": text}, "finish_reason": "abort"}
+    body = {
+        "responses": {"status": "cancelled", "output": [{"type": "message", "content": content}]},
+        "messages": {"id": "chatcmpl-1", "content": content},
+    }.get(api, {"choices": [choice | {"index": 1, "finish_reason": "stop"}, choice]})
+    return json.dumps(body | USAGE).encode()
+
+
+def aborted_stream(api, text):
+    chunks = [{"text": text, "delta": {"content": text}}, {"finish_reason": "abort"}]
+    events = {
+        "responses": [
+            {"type": "response.output_text.delta", "delta": text},
+            {"type": "response.completed", "response": {"status": "cancelled"} | USAGE},
+        ],
+        "messages": [
+            {"type": "message_start", "message": USAGE},
+            {"type": "content_block_delta", "index": 0, "delta": {"text": text}},
+            {"type": "message_delta", "delta": {"stop_reason": None}} | USAGE,
+            {"type": "message_stop"},
+        ],
+    }.get(api, [{"choices": [each]} | USAGE for each in chunks])
+    return "".join(f"data: {x}\n\n" for x in [*map(json.dumps, events), "[DONE]"]).encode()
+
+
+def undelivered(api):
+    """Returns each response of which a client gets no output, and whether the client streams."""
+    bodies = [(aborted_body(api, x), y) for x in ("", "Half") for y in (False, True)]
+    return [*bodies, (aborted_stream(api, ""), True), (aborted_stream(api, "Half"), False)]
+
+
+async def call(place, gateway, api, is_stream):
+    (field,) = APIS[api].required
+    return await place.post(gateway, api, {field: PROMPTS[field], "stream": is_stream})
+
+
+@EACH_API
+async def test_only_delivered_output_makes_an_aborted_call_cost_anything(place, api):
+    async with Gateway(place.settings()) as gateway:
+        for place.model.raw, is_stream in undelivered(api):
+            reply = await call(place, gateway, api, is_stream)
+            assert (reply.status, "Half" in reply.text, place.earned) == (502, False, 0)
+        place.model.raw = aborted_stream(api, "Half")
+        reply = await call(place, gateway, api, is_stream=True)
+    assert "Half" in reply.text
+    assert "aborted" in reply.events[-1]["error"]["message"]
+    assert ([each[:2] for each in place.charged], place.held) == ([(77, 1)], 0)
+
+
+@EACH_API
+@pytest.mark.thorough
+async def test_an_aborted_call_falls_back(place, api):
+    async with fake_model.running() as other:
+        route = {"order": "priority", "upstreams": [{"upstream": other.url}]}
+        for place.model.raw, is_stream in undelivered(api):
+            async with Gateway(place.settings(route)) as gateway:
+                reply = await call(place, gateway, api, is_stream)
+            assert (reply.status, "w4" in reply.text, "Half" in reply.text) == (200, True, False)
+    assert len(place.model.asked) == 6
+    assert [each[:2] for each in place.charged] == [(fake_model.PROMPT_TOKENS, 5)] * 6

@@ -1,0 +1,121 @@
+"""`default_output = "auto"` fits the cap that the gateway adds to the customer's funds."""
+
+import asyncio
+import re
+
+import pytest
+from tests.apps.gateway.calls.balances import leave_only
+from tests.apps.gateway.conftest import HELLO, OUTPUT
+from tests.apps.gateway.waiting import until
+
+from tallystick import LimitOf
+from tallystick_gateway import Gateway, Payer, Route, limits
+from tallystick_gateway.billing import allowances
+
+AUTO = {"max_output": 128_000, "default_output": "auto"}
+PER_TOKEN = 8 * OUTPUT  # the funds that raise the cap by one token
+
+
+async def set_balance(place, amount):
+    market = place.market
+    await market.client.units.issue(market.unit, market.payer_account, amount + 1)
+    await leave_only(place, amount)
+
+
+async def cap_of(place, gateway, **fields):
+    reply = await place.chat(gateway, **fields)
+    assert reply.status == 200, reply.text
+    return place.model.asked[-1].body["max_tokens"]
+
+
+@pytest.mark.parametrize(
+    ("tokens", "route", "cap"),
+    [
+        (99_000, {}, 32_768),
+        (1_000, {}, 4_096),
+        (99_000, {"max_output": 9_000}, 9_000),
+        (99_000, {"context_length": 9_002}, 9_000),
+        (10_000, {"default_output": 20_000}, 20_000),
+    ],
+)
+async def test_the_first_call_gets_a_cap_within_the_bounds(place, tokens, route, cap):
+    await set_balance(place, tokens * PER_TOKEN)
+    async with Gateway(place.settings(AUTO | route)) as gateway:
+        assert await cap_of(place, gateway) == cap
+
+
+async def test_the_cap_follows_the_funds_without_a_read_for_each_call(place, monkeypatch):
+    reads, read = [], allowances.read_allowance
+    monkeypatch.setattr(allowances, "read_allowance", lambda *x: reads.append(x) or read(*x))
+    await set_balance(place, 10_000 * PER_TOKEN)
+    place.model.usage = {"prompt_tokens": 4, "completion_tokens": 7_999, "total_tokens": 8_003}
+    async with Gateway(place.settings(AUTO)) as gateway:
+        assert [await cap_of(place, gateway) for _ in range(3)] == [10_000, 9_000, 8_000]
+        assert await cap_of(place, gateway, max_tokens=50_000) == 50_000
+        assert len(reads) == 1
+        await set_balance(place, 99_000 * PER_TOKEN)
+        place.pass_time(int(limits.LOW_ALLOWANCE_CACHE_S))
+        assert await cap_of(place, gateway) == 32_768
+        await set_balance(place, 1_000 * OUTPUT)
+        assert 900 < await cap_of(place, gateway) < 1_000
+
+
+async def test_a_limit_bounds_the_allowance(place):
+    market = place.market
+    await set_balance(place, 99_000 * PER_TOKEN)
+    await market.client.limits.set(
+        LimitOf.account(market.payer_account), market.unit, 7_000 * PER_TOKEN
+    )
+    async with Gateway(place.settings(AUTO)) as gateway:
+        assert await cap_of(place, gateway) == 7_000
+
+
+@pytest.mark.parametrize(
+    ("balance", "cap_each", "cap"),
+    [(99_000, 20_000, 10_000), (99_000, 6_000, 5_950), (5_000, 20_000, 4_096)],
+)
+async def test_a_mandate_bounds_the_allowance_and_hides_the_balance(place, balance, cap_each, cap):
+    market = place.market
+    await set_balance(place, balance * OUTPUT)
+    given = await market.client.mandates.give(
+        market.payer_account,
+        market.payee.principal,
+        cap=10_000 * PER_TOKEN,
+        cap_each=cap_each * OUTPUT,
+        expires_in_s=86_400,
+    )
+    place.api_key = place.key_for(
+        Payer(market.payer_account, market.payer.principal, mandate=given.id), "bob"
+    )
+    async with Gateway(place.settings(AUTO)) as gateway:
+        assert await cap_of(place, gateway) == pytest.approx(cap, abs=50)
+
+
+async def test_six_calls_with_long_prompts_run_at_once(place):
+    await set_balance(place, 19_000 * PER_TOKEN)
+    place.model.stops_at, messages = 1, [{"role": "user", "content": "word " * 14_000}]
+    async with Gateway(place.settings(AUTO)) as gateway:
+        calls = asyncio.gather(*(place.chat(gateway, messages=messages) for _ in range(6)))
+        await until(lambda: len(place.model.asked) == 6)
+        place.model.goes_on.set()
+        assert {each.status for each in await calls} == {200}
+        assert await cap_of(place, gateway) > 18_900
+
+
+async def test_a_402_names_what_the_user_of_an_agent_can_change(place):
+    await set_balance(place, 1_000 * OUTPUT)
+    async with Gateway(place.settings(AUTO)) as gateway:
+        reply = await place.post(gateway, "messages", {"messages": HELLO, "max_tokens": 128_000})
+        assert reply.status == 402
+        cap = int(re.search("CLAUDE_CODE_MAX_OUTPUT_TOKENS=([0-9]+)", reply.text)[1])
+        for _ in range(2):
+            reply = await place.post(gateway, "messages", {"messages": HELLO, "max_tokens": cap})
+            assert reply.status == 200
+        reply = await place.post(gateway, "responses", {"input": "word " * 1_000})
+        assert "start a shorter conversation" in reply.text
+
+
+@pytest.mark.parametrize("value", ["automatic", 0, 10**8])
+def test_an_invalid_default_names_both_forms(value):
+    with pytest.raises(ValueError, match='"auto" or a number'):
+        Route(max_output=9, default_output=value)
