@@ -90,9 +90,12 @@ def _allowed(field: FieldInfo) -> str:
     if _section(field):
         return "a section"
     choices = [f"`{value}`" for each in _leaf_types(field.annotation) for value in get_args(each)]
+    # A union can have bounds on one of its members.
+    members = [x for each in get_args(field.annotation) for x in getattr(each, "__metadata__", ())]
+    constraints = [x for each in (field, *members) for x in getattr(each, "metadata", ())]
     bounds = [
         f"{words} {round(getattr(constraint, name), 3):,}"
-        for constraint in field.metadata
+        for constraint in constraints
         for name, words in _BOUNDS.items()
         if hasattr(constraint, name)
     ]

@@ -1,0 +1,111 @@
+"""A vendor that streams the Responses and Messages APIs, and whose model follows a script."""
+
+import asyncio
+import json
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from aiohttp import web
+
+TASK, SUBTASK = "Inspect the stick.", "Measure the stick."
+ANSWER, SUBTASK_ANSWER, SUMMARY = "All is done.", "It is one ell long.", "We inspected a stick."
+_TEXT_TOKENS = 300
+
+
+class Call(NamedTuple):
+    body: dict
+    headers: dict
+    input_tokens: int
+    output_tokens: int
+
+
+@dataclass
+class ScriptedVendor:
+    """`script` has the main agent's next tool calls, or functions that make one from the request.
+
+    Each call reasons for `reasoning` tokens, and waits at `barrier` if there is one.
+    """
+
+    url: str = ""
+    models: list[dict] = field(default_factory=list)
+    script: list = field(default_factory=list)
+    reasoning: int = 200
+    barrier: asyncio.Barrier | None = None
+    calls: list[Call] = field(default_factory=list)
+
+    async def handle(self, request):
+        if request.path == "/v1/models":
+            return web.json_response({"object": "list", "data": self.models})
+        write = {"/v1/responses": _response, "/v1/messages": _message}.get(request.path)
+        if write is None:
+            return web.json_response({"error": {"message": "Not found."}}, status=404)
+        body = await request.json()
+        if self.barrier:
+            await self.barrier.wait()
+        needed = self.reasoning + _TEXT_TOKENS
+        cap = body.get("max_output_tokens", body.get("max_tokens", needed))
+        headers = {name.lower(): value for name, value in request.headers.items()}
+        self.calls.append(
+            call := Call(body, headers, request.content_length // 4, min(cap, needed))
+        )
+        events = write(call, len(self.calls), self._next_step(body) if cap >= needed else None)
+        text = "".join(f"event: {x['type']}\ndata: {json.dumps(x)}\n\n" for x in events)
+        return web.Response(text=text, content_type="text/event-stream")
+
+    def _next_step(self, body):
+        text = json.dumps(body)
+        if SUBTASK in text and TASK not in text:
+            return SUBTASK_ANSWER
+        step = self.script.pop(0) if self.script else ANSWER
+        return step(text) if callable(step) else step
+
+
+def _response(call, number, step):
+    """A `step` of None means that the cap has cut off the reasoning."""
+    items = [
+        {"type": "reasoning", "id": f"rs_{number}", "summary": [], "encrypted_content": "AAAA"}
+    ]
+    if isinstance(step, str):
+        content = [{"type": "output_text", "text": step, "annotations": []}]
+        items.append(
+            {"type": "message", "id": f"msg_{number}", "role": "assistant", "content": content}
+        )
+    elif step:
+        items.append(step | {"call_id": f"call_{number}", "status": "completed"})
+    head = {"id": f"resp_{number}", "object": "response", "model": call.body["model"]}
+    yield {"type": "response.created", "response": head | {"status": "in_progress", "output": []}}
+    for index, item in enumerate(items):
+        for stage in ("added", "done"):
+            yield {"type": f"response.output_item.{stage}", "output_index": index, "item": item}
+    usage = {"input_tokens": call.input_tokens, "output_tokens": call.output_tokens}
+    end = {
+        "status": "completed" if step else "incomplete",
+        "incomplete_details": None if step else {"reason": "max_output_tokens"},
+        "output": items,
+        "usage": usage | {"total_tokens": sum(usage.values())},
+    }
+    yield {"type": f"response.{end['status']}", "response": head | end}
+
+
+def _message(call, number, step):
+    head = {"id": f"msg_{number}", "type": "message", "role": "assistant", "content": []}
+    usage = {"input_tokens": call.input_tokens, "output_tokens": 1}
+    yield {"type": "message_start", "message": head | {"model": call.body["model"], "usage": usage}}
+    thinking = {"type": "thinking", "thinking": "", "signature": ""}
+    blocks, reason = [(thinking, {"type": "signature_delta", "signature": "AAAA"})], "max_tokens"
+    if isinstance(step, str):
+        blocks.append(({"type": "text", "text": ""}, {"type": "text_delta", "text": step}))
+        reason = "end_turn"
+    elif step:
+        start = {"type": "tool_use", "id": f"toolu_{number}", "name": step["name"], "input": {}}
+        blocks.append(
+            (start, {"type": "input_json_delta", "partial_json": json.dumps(step["input"])})
+        )
+        reason = "tool_use"
+    for index, (start, delta) in enumerate(blocks):
+        yield {"type": "content_block_start", "index": index, "content_block": start}
+        yield {"type": "content_block_delta", "index": index, "delta": delta}
+        yield {"type": "content_block_stop", "index": index}
+    usage = {"output_tokens": call.output_tokens}
+    yield {"type": "message_delta", "delta": {"stop_reason": reason}, "usage": usage}
+    yield {"type": "message_stop"}
