@@ -132,6 +132,7 @@ class Request:
         cap: The most output tokens of one choice; 0 for an API without output.
         is_cap_added: Whether the gateway chose the cap, and may therefore lower it.
         base_cap: The cap that the gateway adds if the funds are low or unknown.
+        unused_meter: An expensive meter that it has not asked for, and that needs no hold.
         thinking_tokens: What each choice may spend on thinking beyond the cap.
         choices: How many choices there are, over all prompts.
         prompts: How many prompts there are.
@@ -165,6 +166,7 @@ class Request:
     max_file_tokens: int = 0
     share: ResponseBudget | None = None
     base_cap: int = 0
+    unused_meter: Meter | None = None
 
     @property
     def output_bound(self) -> int:

@@ -7,6 +7,7 @@ always false, and a request that refers to an earlier response, a conversation o
 from collections.abc import Mapping
 from typing import ClassVar, Final
 
+from tallystick import Meter
 from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
@@ -38,6 +39,9 @@ _FORMAT_FLAGS: Final = {
     "x-codex-beta-features": "remote_compaction_v2",
 }
 _MIN_COMPACTION_CAP: Final = 20_000  # OpenAI refuses a compaction with a lower cap
+_CACHE_LIFETIMES: Final = frozenset(
+    {"cache_control", "prompt_cache_options", "prompt_cache_retention"}
+)
 _LAST_EVENTS: Final = frozenset(
     {"response.completed", "response.incomplete", "response.failed", "response.cancelled"}
 )
@@ -86,6 +90,9 @@ class Responses(Api):
         """Finishes parsing a request, and tells the model server not to store the response."""
         super().complete(request, given)
         request.fields["store"] = False
+        # A joined provider may report any meter.
+        if not request.route.joined and _CACHE_LIFETIMES.isdisjoint(request.fields):
+            request.unused_meter = Meter.CACHE_WRITE_12H
         last_items = objects_in(request.fields["input"][-1:])
         if request.is_cap_added and any(x["type"] == "compaction_trigger" for x in last_items):
             needed = min(_MIN_COMPACTION_CAP, request.route.default_cap)

@@ -132,14 +132,15 @@ class Pricing:
             return self.card.price(self.terms.model, served, at_ns), served
         return 0 if self.quote is None else self.quote.price(self.terms.model, served), served
 
-    def maximum(self, prompt_tokens: int, output_tokens: int) -> int:
+    def maximum(self, prompt_tokens: int, output_tokens: int, unused: Meter | None = None) -> int:
         """Returns the highest possible cost of the given prompt and output token counts, whichever
-        meters they are billed under.
+        meters they are billed under. `unused` is an input meter that the call cannot have.
         """
         now_ns = self.now_ns()
         costs = (
             self.bill(Usage({given: prompt_tokens, produced: output_tokens}), now_ns)[0]
             for given, produced in self._costliest
+            if given is not unused
         )
         return max(1, *costs)
 

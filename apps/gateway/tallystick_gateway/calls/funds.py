@@ -36,7 +36,8 @@ class HoldSizer:
         """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
         to fit the payer's funds. The gateway's own free models need no funds.
         """
-        known, price = self._known.of(payer, payee), partial(pricing.maximum, prompt_tokens)
+        known = self._known.of(payer, payee)
+        price = partial(pricing.maximum, prompt_tokens, unused=request.unused_meter)
         amount = price(request.output_bound)
         if _is_above_base(request) and known.is_outdated(amount):
             await self._known.refresh(known, payer, payee)
@@ -223,7 +224,6 @@ def _largest_cap(request: Request, pricing: Pricing, prompt_tokens: int, amount:
     while low < high:
         cap = (low + high + 1) // 2
         output = (cap + request.thinking_tokens) * request.choices
-        low, high = (
-            (cap, high) if pricing.maximum(prompt_tokens, output) <= amount else (low, cap - 1)
-        )
+        cost = pricing.maximum(prompt_tokens, output, request.unused_meter)
+        low, high = (cap, high) if cost <= amount else (low, cap - 1)
     return low

@@ -5,10 +5,10 @@ import re
 
 import pytest
 from tests.apps.gateway.calls.balances import leave_only
-from tests.apps.gateway.conftest import HELLO, OUTPUT
+from tests.apps.gateway.conftest import HELLO, OUTPUT, PRICES
 from tests.apps.gateway.waiting import until
 
-from tallystick import LimitOf
+from tallystick import LimitOf, NameKind
 from tallystick_gateway import Gateway, Payer, Route, limits
 from tallystick_gateway.billing import allowances
 
@@ -119,3 +119,14 @@ async def test_a_402_names_what_the_user_of_an_agent_can_change(place):
 def test_an_invalid_default_names_both_forms(value):
     with pytest.raises(ValueError, match='"auto" or a number'):
         Route(max_output=9, default_output=value)
+
+
+async def test_only_a_request_for_a_long_cache_holds_its_price(place):
+    await place.market.client.names.register(
+        NameKind.METER, "cache_write_12h", signer=place.market.payee
+    )
+    await set_balance(place, 5_000)
+    body, long_cache = {"input": "word " * 200}, {"prompt_cache_options": {"ttl": "12h"}}
+    async with Gateway(place.settings({"prices": PRICES | {"cache_write_12h": "5000"}})) as gateway:
+        assert (await place.post(gateway, "responses", body)).status == 200
+        assert (await place.post(gateway, "responses", body | long_cache)).status == 402
