@@ -195,9 +195,9 @@ class ProblemKind(Enum):
     )
     CAP_BEFORE_ANSWER = Wording(
         "Customers pay for calls to %(model)s that end before any answer, at the output limit of "
-        "up to %(tokens)s tokens that the gateway adds.",
-        "Set the default output limit (`default_output`) to `auto` or a higher number, and raise "
-        "`max_output` if that is lower. With `auto`, customers with more funds get a higher limit.",
+        "at least %(tokens)s tokens that the gateway adds.",
+        "Raise the default output limit (`default_output`), and `max_output` if that is lower. "
+        "With `auto`, it depends on each customer's funds. A number applies to all customers.",
         page="/own-prices",
         is_dismissible=True,
     )

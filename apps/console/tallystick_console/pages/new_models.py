@@ -152,8 +152,7 @@ def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> Decimal 
 
 def _proposal(facts: ModelFacts) -> dict[str, str]:
     """Returns the fields that follow from a model's facts."""
-    # A vendor's model that the catalog lacks is probably new, and needs room to reason.
-    max_output = facts.max_output or (MIN_AUTO_CAP if facts.is_self_hosted else MAX_AUTO_CAP)
+    max_output = facts.max_output or MAX_AUTO_CAP  # an unknown model may need room to reason
     return {
         "kind": facts.kind or ModelKind.CHAT,
         "max_output": str(max_output),

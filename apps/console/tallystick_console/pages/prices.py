@@ -89,9 +89,10 @@ def _snippet_values(models: list[str]) -> dict[str, str]:
 
     Claude Code chooses among three families for its subtasks, and each must lead to a sold model.
     """
+    ranked = sorted(models, key=_preference, reverse=True)
 
     def newest(*patterns: str) -> str:
-        matches = (x for each in patterns for x in reversed(models) if re.search(each, x))
+        matches = (x for each in patterns for x in ranked if re.search(each, x))
         return next(matches, models[0])
 
     body = json.dumps({"model": models[0], "messages": [{"role": "user", "content": "Hello!"}]})
@@ -101,6 +102,12 @@ def _snippet_values(models: list[str]) -> dict[str, str]:
         "codex_model": json.dumps(newest("gpt-[0-9]", "^(?!.*claude)")),
         **{family: for_shell(newest(family, "claude")) for family in ("opus", "sonnet", "haiku")},
     }
+
+
+def _preference(model: str) -> tuple[list[int], int]:
+    """Ranks a model by its version without dates, and a plain name above variants such as pro."""
+    version = re.search(r"(?<![0-9])([0-9]{1,2})(?:[.-]([0-9]{1,2}))?(?![0-9])", model)
+    return [*map(int, version.groups("0"))] if version else [], -len(model)
 
 
 def _other_prices(prices: dict[str, int]) -> list[tuple[str, int]]:

@@ -24,7 +24,6 @@ from tallystick_gateway.apis.request_allowlist import RequestBuilder, Rule, Sche
 from tallystick_gateway.apis.sse import KEEP_ALIVE
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.apis.vendor_cost import (
-    CONTENT_FIELDS,
     VendorCost,
     find_cost,
     may_have_cost,
@@ -131,7 +130,7 @@ class Request:
         size_bytes: The size of all that is forwarded, without images and PDFs.
         cap: The most output tokens of one choice; 0 for an API without output.
         is_cap_added: Whether the gateway chose the cap, and may therefore lower it.
-        base_cap: The cap that the gateway adds if the funds are low or unknown.
+        min_cap: The lowest cap that the gateway may add.
         unused_meter: An expensive meter that it has not asked for, and that needs no hold.
         thinking_tokens: What each choice may spend on thinking beyond the cap.
         choices: How many choices there are, over all prompts.
@@ -165,13 +164,24 @@ class Request:
     id: str = ""
     max_file_tokens: int = 0
     share: ResponseBudget | None = None
-    base_cap: int = 0
+    min_cap: int = 0
     unused_meter: Meter | None = None
 
     @property
     def output_bound(self) -> int:
         """The maximum number of output tokens, summed over all choices."""
         return (self.cap + self.thinking_tokens) * self.choices
+
+    @property
+    def base_cap(self) -> int:
+        """The cap that the gateway adds if the funds are low or unknown."""
+        return max(self.min_cap, self.route.base_cap)
+
+    def add_cap(self, cap: int, prompt_tokens: int) -> None:
+        """Sets the cap of a request that names none, within the model's context."""
+        room = (self.route.context_length or 0) - prompt_tokens
+        if self.is_cap_added:
+            self.cap = max(self.min_cap, min(cap, room) if room > 0 else cap)
 
     def prompt_bound(self, content_tokens: int | None = None) -> int:
         """Returns an upper bound on the prompt's tokens. Without `content_tokens`, assumes one
@@ -273,8 +283,7 @@ class Api(ABC):
                 if given.get(x) != _UNLIMITED
             ]
             request.asked_cap = min(filter(None, caps), default=0)
-            request.base_cap = route.base_cap
-            request.cap = min(request.asked_cap or request.base_cap, route.max_output)
+            request.cap = min(request.asked_cap or route.base_cap, route.max_output)
             request.is_cap_added = not request.asked_cap
             request.is_stream = request_allowlist.boolean(given, "stream")
             counts = (
@@ -365,6 +374,9 @@ def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> No
     """Rejects a `tool_choice` that requires a tool the gateway dropped, and removes tool settings
     that no longer apply.
     """
+    required = as_object(given.get("tool_choice")).get("type")
+    if required and f"input[].{TOOLS}{required}" in builder.dropped:
+        raise _dropped_choice_error(str(required))
     if "tools" not in fields or len(fields["tools"]) == len(given["tools"]):
         return
     kept = {str(each.get("type")) for each in fields["tools"]}
@@ -389,18 +401,21 @@ def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> No
     remaining = [each for each in targets if not is_dropped(each)]
     can_choose = remaining and (fields["tools"] or builder.added_tools)
     if dropped and mode not in (None, "auto", "none") and not can_choose:
-        kind = str(dropped[0]["type"])[:64]
-        raise request_allowlist.unsupported(
-            "tool_choice",
-            f"It requires the server-side tool {kind!r}, which has no "
-            f"price here. Use a function that the client runs.{admission_advice(TOOLS, kind)}",
-        )
+        raise _dropped_choice_error(str(dropped[0]["type"])[:64])
     if not can_choose:
         for name in ("tools", "tool_choice", "parallel_tool_calls"):
             if fields.pop(name, None):
                 builder.drop(name)
     elif "tools" in wanted:
         fields["tool_choice"] = {**wanted, "tools": remaining}
+
+
+def _dropped_choice_error(kind: str) -> ApiError:
+    return request_allowlist.unsupported(
+        "tool_choice",
+        f"It requires the server-side tool {kind!r}, which has no price here. "
+        f"Use a function that the client runs.{admission_advice(TOOLS, kind)}",
+    )
 
 
 def _require_remaining_tool(given: Json, builder: RequestBuilder, fields: Json) -> None:
@@ -465,8 +480,6 @@ class ResponseParser(ABC):
         vendor_cost: What the server says that the call has cost the seller.
     """
 
-    content_fields: ClassVar[frozenset[str]] = CONTENT_FIELDS
-
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         self.is_complete = self.is_done = self.failed_in_stream = self.has_begun = False
         self.parse: Callable[[bytes], Json] = parse_response
@@ -484,7 +497,7 @@ class ResponseParser(ABC):
         if not may_have_cost(data):
             return parsed
         self.vendor_cost = find_cost(parsed, self.vendor_cost)
-        return without_cost(parsed, self.content_fields)
+        return without_cost(parsed, as_object(self._request.fields.get("metadata")))
 
     def retained(self) -> list[object]:
         """Returns all that is kept of the response so far, so that it can be measured."""

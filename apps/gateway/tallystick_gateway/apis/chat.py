@@ -29,7 +29,7 @@ from tallystick_gateway.apis.sse import DONE, data_event
 from tallystick_gateway.apis.upstream_errors import ABORT_REASONS, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, CallAborted, malformed_response
-from tallystick_gateway.settings.admitted_types import TOOLS
+from tallystick_gateway.settings.admitted_types import ITEMS, TOOLS
 
 _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
 _REASONING: Final = ("reasoning", "reasoning_content", "reasoning_details", "thinking_blocks")
@@ -69,7 +69,8 @@ _PART: Final = request_allowlist.tagged(
             "signature": option,
         },
     },
-    request_allowlist.refuse_part,
+    request_allowlist.refuse_item,
+    admission=request_allowlist.Admission(ITEMS, _tool),
 )
 _FUNCTION_CALL: Final = nested({"name": label, "arguments": extra})
 _TOOL_CALL: Final[Schema] = {
@@ -298,6 +299,7 @@ class ChatReader(ResponseParser):
                 raise malformed_response()
             if reason := choice.get("finish_reason"):
                 if reason in ABORT_REASONS or choice.get("native_finish_reason") in ABORT_REASONS:
+                    self._add_prompt_usage(as_object(_usage_of(chunk)))
                     raise CallAborted
                 if reason == "error":
                     raise upstream_error(self._request.route, self._request.model, choice)
@@ -342,7 +344,7 @@ class ChatReader(ResponseParser):
         if "tallystick" in chunk:  # from an upstream that is a gateway, too
             del chunk["tallystick"]
         self._latest = chunk
-        if chunk.get("usage"):
+        if chunk.get("usage") is not None:
             usage = chunk.pop("usage")
             if not chunk.get("choices"):
                 self._usage_chunk = {**chunk, "choices": []}
@@ -377,6 +379,12 @@ class ChatReader(ResponseParser):
             self._usage = usage
             self._tracker.add_usage(usage, choice)
             self.has_begun = self.has_begun or self._tracker.output_tokens > 0
+
+    def _add_prompt_usage(self, usage: Json) -> None:
+        """Keeps a cache hit that is reported with output that the client does not get."""
+        if self._request.prompts == 1:
+            of_output = "completion", "output", "reasoning", "total"
+            self._add_usage({x: usage[x] for x in usage if not x.startswith(of_output)}, None)
 
     def _text_of(self, choice: Json, index: int) -> str:
         delta = choice.get("delta")

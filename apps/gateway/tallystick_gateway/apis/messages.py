@@ -164,7 +164,9 @@ _BLOCKS: Final = _MEDIA | _with_cache_control(
             "is_error": option,
             "content": request_allowlist.text_or(
                 request_allowlist.array(
-                    request_allowlist.tagged(_MEDIA, request_allowlist.refuse_part)
+                    request_allowlist.tagged(
+                        _MEDIA, request_allowlist.refuse_item, admission=_ADMITTED_BLOCKS
+                    )
                 )
             ),
         },
@@ -375,11 +377,11 @@ class MessageReader(ResponseParser):
     def _check_stop(self, ending: Json, *, has_output: bool) -> None:
         """Raises CallAborted if a message or its last delta shows that the server gave up.
 
-        This API has no stop reason for that. vLLM sends null in a stream, and otherwise omits the
-        field from a message that has the ID of a chat completion.
+        This API has no stop reason for that. vLLM then sends none, in a message that has the ID of
+        a chat completion. Other servers may omit the reason of a whole answer.
         """
         reason = ending.get("stop_reason")
-        expects_reason = "stop_reason" in ending or str(ending.get("id")).startswith("chatcmpl-")
+        expects_reason = str(ending.get("id") or self._body.get("id")).startswith("chatcmpl-")
         if reason in ABORT_REASONS or (not reason and (expects_reason or not has_output)):
             raise CallAborted
         self.has_reached_cap = reason == "max_tokens"

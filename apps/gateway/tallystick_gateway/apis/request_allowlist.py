@@ -13,7 +13,12 @@ from typing import Any, Final, TypeAlias
 from tallystick_gateway.apis.json_codec import Json, as_object, dumps, utf8_size
 from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.settings import Route
-from tallystick_gateway.settings.admitted_types import ITEMS, admission_advice, can_admit
+from tallystick_gateway.settings.admitted_types import (
+    ITEMS,
+    admission_advice,
+    can_admit,
+    is_never_admitted,
+)
 
 DROP: Final = object()  # returned by a rule to drop its field or item
 SEND_PDF: Final = "Send a PDF in the request, encoded as base64."
@@ -25,6 +30,7 @@ _REFERENCES: Final = frozenset(
     server_url vector_store_ids video_url
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
+_MEDIA_SOURCES: Final = ("base64", "file", "url")
 _SHORT_OPTION_BYTES: Final = 128
 _SHOWN_CHARACTERS: Final = 64
 
@@ -263,22 +269,31 @@ class Admission:
         return is_listed and can_admit(kind) and value.get("execution") in (None, "client")
 
     def rebuild(self, builder: RequestBuilder, value: Json, path: str) -> Json:
-        rest = {name: each for name, each in value.items() if name != "tools"}
+        has_tools = type(value.get("tools")) is list
+        rest = {name: each for name, each in value.items() if name != "tools" or not has_tools}
         _refuse_references(rest, path)
         extra(builder, rest, path)
-        if value.get("tools") is None:
+        if not has_tools:
             return rest
         return rest | {"tools": array(self.tool)(builder, value["tools"], f"{path}.tools")}
 
 
 def _refuse_references(value: object, path: str) -> None:
-    """Refuses files and servers within an admitted object, since its size does not bound them."""
+    """Refuses files, and a server's tools and state, at any depth of an admitted object."""
     if type(value) is list:
         for each in value:
             _refuse_references(each, path)
     for name, each in as_object(value).items():
-        if name in _REFERENCES and each:
-            raise unsupported_content(path, f"This type can only carry text. Remove `{name}`.")
+        is_refused_type = name == "type" and (
+            each in _MEDIA_SOURCES or is_never_admitted(str(each))
+        )
+        if (
+            is_refused_type
+            or (name in _REFERENCES and each)
+            or (name, each) == ("execution", "server")
+        ):
+            what = str(each)[:_SHOWN_CHARACTERS] if is_refused_type else name
+            raise unsupported_content(path, f"This type can only carry text. Remove {what!r}.")
         if name not in {"arguments", "properties"}:  # the client's own names
             _refuse_references(each, path)
 

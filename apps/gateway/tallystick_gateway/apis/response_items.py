@@ -103,7 +103,8 @@ _CONTENT: Final = request_allowlist.text_or(
 _REASONING_PARTS: Final = array(
     tagged(
         {kind: {"text": extra} for kind in ("summary_text", "reasoning_text", "text")},
-        request_allowlist.refuse_part,
+        request_allowlist.refuse_item,
+        admission=_ADMITTED_ITEMS,
     )
 )
 _ITEM_LABELS: Final[Schema] = dict.fromkeys(("id", "status"), option)

@@ -29,7 +29,6 @@ from tallystick_gateway.apis.response_items import SEND_ALL, client_tool, input_
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import ABORT_REASONS, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.apis.vendor_cost import CONTENT_FIELDS
 from tallystick_gateway.errors import ApiError, CallAborted, malformed_response
 
 # Codex announces the format of its request with these flags. Its other headers identify the user's
@@ -95,8 +94,8 @@ class Responses(Api):
             request.unused_meter = Meter.CACHE_WRITE_12H
         last_items = objects_in(request.fields["input"][-1:])
         if request.is_cap_added and any(x["type"] == "compaction_trigger" for x in last_items):
-            needed = min(_MIN_COMPACTION_CAP, request.route.default_cap)
-            request.cap = request.base_cap = max(request.cap, needed)
+            request.min_cap = min(_MIN_COMPACTION_CAP, request.route.max_output)
+            request.cap = request.base_cap
 
     def forwarded_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
         return {name: x for name, x in _FORMAT_FLAGS.items() if x in headers.get(name, "")}
@@ -107,15 +106,14 @@ class Responses(Api):
 
 class ResponseReader(ResponseParser):
     """Reads a Responses API response. The last event repeats the whole response, and is held back
-    until the call is charged.
+    until the call is charged. So is a compaction's result, which has no text to count.
     """
-
-    content_fields = CONTENT_FIELDS | {"metadata"}  # the response repeats that of the request
 
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         super().__init__(request, tracker)
         self._last_event: Json = {}
         self._items: list[object] = []
+        self._compaction_events = bytearray()
         self._item_has_deltas = False
         self._sequence_number = -1
 
@@ -140,6 +138,9 @@ class ResponseReader(ResponseParser):
         self._count(kind, event)
         if "model" in (response := as_object(event.get("response"))):
             response["model"] = self._request.model
+        if "item" in event and _is_compaction(event["item"]):
+            self._compaction_events += named_event(event)
+            return b""
         return named_event(event) if self._request.is_stream else b""
 
     def _count(self, kind: str, event: Json) -> None:
@@ -178,7 +179,8 @@ class ResponseReader(ResponseParser):
     def end_stream(self, summary: ChargeReport) -> bytes:
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
         response = {**self._body, "model": self._request.model, **own}
-        return named_event({**self._last_event, "response": response})
+        last = named_event({**self._last_event, "response": response})
+        return bytes(self._compaction_events) + last
 
     def fail_stream(self, error: ApiError, details: Json) -> bytes:
         reason = {"code": error.code, "message": error.message}
@@ -225,8 +227,13 @@ class ResponseReader(ResponseParser):
         shorter: Json = {
             x: truncate_text(body[x], share, "text") for x in ("output", "output_text") if x in body
         }
+        shorter["output"] = [x for x in objects_in(shorter.get("output")) if not _is_compaction(x)]
         reason = {"reason": "max_output_tokens"}
         return {**body, **shorter, "status": "incomplete", "incomplete_details": reason}
 
     def _usage_object(self, summary: ChargeReport) -> Json:
         return {_USAGE_NAMES[name]: each for name, each in super()._usage_object(summary).items()}
+
+
+def _is_compaction(item: object) -> bool:
+    return as_object(item).get("type") in ("compaction", "context_compaction")

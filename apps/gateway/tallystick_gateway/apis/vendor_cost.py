@@ -1,6 +1,7 @@
 """Reads what a vendor says that a call has cost the seller, and hides it from the customer."""
 
 import re
+from collections.abc import Collection
 from decimal import Decimal
 from typing import Final, NamedTuple
 
@@ -12,7 +13,7 @@ _MAX_UNIT_CHARACTERS: Final = 16
 _COST_FIELD: Final = re.compile("[cC]ost|[pP]ric(e|ing)|credits|_spent|^currency$")
 _ROUTER_METADATA: Final = ("provider_metadata", "providerMetadata")
 # The client or the model chooses the names within these fields.
-CONTENT_FIELDS: Final = frozenset(
+_CONTENT_FIELDS: Final = frozenset(
     """
     arguments content content_block data error function_call input instructions item logprobs output
     parsed part prompt_logprobs results text tool_calls tool_choice tools
@@ -54,7 +55,8 @@ def _in_usd(value: object) -> VendorCost | None:
 def may_have_cost(data: bytes) -> bool:
     """Whether JSON can have a field that `without_cost` removes. Quick enough for each chunk."""
     find = data.find
-    return max(find(b"ost"), find(b"ric"), find(b"credits"), find(b"_spent")) >= 0
+    names = find(b"ost"), find(b"ric"), find(b"credits"), find(b"_spent"), find(b"currency")
+    return max(names) >= 0 or find(b'"gateway"') >= 0
 
 
 def find_cost(event: Json, earlier: VendorCost | None) -> VendorCost | None:
@@ -69,25 +71,27 @@ def find_cost(event: Json, earlier: VendorCost | None) -> VendorCost | None:
     return max(filter(None, [*found, earlier]), key=lambda x: bool(x.unit), default=None)
 
 
-def without_cost(owner: Json, content: frozenset[str] = CONTENT_FIELDS) -> Json:
-    """Returns an object without costs at any depth, except within the fields in `content`."""
-    return {
-        name: _cleaned(value, name, content)
-        for name, value in owner.items()
-        if not _COST_FIELD.search(name)
-    }
+def without_cost(owner: Json, own_metadata: Json | None = None) -> Json:
+    """Returns an object without costs at any depth. Content stays, and so do the entries of
+    the request's `metadata`, which a response may repeat.
+    """
 
+    def cleaned(value: object, name: str, content: Collection[str]) -> object:
+        if type(value) is list and value and type(value[0]) is dict:
+            return [cleaned(each, name, content) for each in value]
+        if type(value) is not dict:
+            return value
+        if name in content:
+            return value | {x: cleaned(value[x], x, ()) for x in _ROUTER_METADATA if x in value}
+        kept = as_object(own_metadata) if name == "metadata" else {}
+        return {
+            key: cleaned(each, key, () if name == "usage" else content)
+            for key, each in value.items()
+            if not _COST_FIELD.search(key) or (key, each) in kept.items()
+            if key != "gateway" or name not in _ROUTER_METADATA  # it names the seller's suppliers
+        }
 
-def _cleaned(value: object, name: str, content: frozenset[str]) -> object:
-    if type(value) is list and value and type(value[0]) is dict:
-        return [_cleaned(each, name, content) for each in value]
-    if type(value) is not dict:
-        return value
-    if name in content:
-        return value | {x: _cleaned(value[x], x, content) for x in _ROUTER_METADATA if x in value}
-    if name in _ROUTER_METADATA:  # `gateway` also names the seller's suppliers
-        value = {key: each for key, each in value.items() if key != "gateway"}
-    return without_cost(value, content)
+    return as_object(cleaned(owner, "", _CONTENT_FIELDS))
 
 
 def read_number(value: object) -> Decimal | None:

@@ -69,8 +69,12 @@ class Holds:
         """Whether any call has a hold on a payer's account, or is about to get one."""
         return self._queue.has_calls(payer.account)
 
-    async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
+    async def reserve(
+        self, payer: Payer, payee: Payee, pricing: Pricing, amount: int, *, waits: bool = True
+    ) -> Hold:
         """Creates a hold, signed by the payer's SPEND key or under its mandate.
+
+        `waits` is whether to wait for funds that other calls hold.
 
         Raises:
             FundsRefused, LimitExceeded, MandateRefused, FundsBusy: The customer cannot pay.
@@ -84,7 +88,7 @@ class Holds:
         hold = await self._queue.reserve(
             payer.account,
             lambda: self._reserve(payer, payee, pricing, amount),
-            limits.WAIT_FOR_HOLDS_S,
+            limits.WAIT_FOR_HOLDS_S if waits else 0,
             spender=(
                 payer.account,
                 payee,

@@ -24,6 +24,7 @@ from tallystick_gateway import limits
 
 ANONYMOUS: Final = PrincipalId(bytes(16))  # an x402 caller that has not named its principal
 UNLIMITED: Final = 1 << 126  # a limit of this amount only keeps counting what is spent
+_THIS_KEY: Final = "this API key"
 
 
 class ProviderState(Flag):
@@ -112,6 +113,11 @@ class SpendableAmount:
     rests: Mapping[str, int]
     budget_level: int = 0
 
+    def rest(self, *, of_key: bool) -> int:
+        """Returns the lowest bound of this API key alone, or else of those that keys share."""
+        rests = (rest for name, rest in self.rests.items() if (_THIS_KEY in name) == of_key)
+        return min(rests, default=UNLIMITED)
+
     def refused_by(self, error: TallystickError) -> tuple[str, int]:
         """Returns the name and the rest of the bound that caused an error. Another can be lower at
         the moment, because of running calls.
@@ -197,5 +203,5 @@ async def read_limits(
 
 def _rest_of(whose: str, window: LimitWindow) -> str:
     period = {LimitWindow.DAY: "daily ", LimitWindow.MONTH: "monthly ", LimitWindow.TOTAL: "total "}
-    owner = "this API key" if whose == "key" else f"the {whose}"
+    owner = _THIS_KEY if whose == "key" else f"the {whose}"
     return f"The rest of {owner}'s {period.get(window, '')}limit"

@@ -27,8 +27,8 @@ class HoldSizer:
         self._holds = holds
         self._mandates = mandates
         self._amounts = amounts
-        self._known = Allowances(client, holds)
-        self._allowances: WeakKeyDictionary[Exception, SpendableAmount | None] = WeakKeyDictionary()
+        self._allowances = Allowances(client, holds)
+        self._at_refusal: WeakKeyDictionary[Exception, SpendableAmount | None] = WeakKeyDictionary()
 
     async def reserve(
         self, request: Request, payer: Payer, payee: Payee, pricing: Pricing, prompt_tokens: int
@@ -36,23 +36,26 @@ class HoldSizer:
         """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
         to fit the payer's funds. The gateway's own free models need no funds.
         """
-        known = self._known.of(payer, payee)
+        known = self._allowances.of(payer, payee)
         price = partial(pricing.maximum, prompt_tokens, unused=request.unused_meter)
         amount = price(request.output_bound)
         if _is_above_base(request) and known.is_outdated(amount):
-            await self._known.refresh(known, payer, payee)
+            await self._allowances.refresh(known, payer, payee)
         if self._fit_share(request, payer, known, price, amount):
             amount = price(request.output_bound)
         for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
+            # A mandate hides the balance, so a lower cap is tried before waiting for other calls.
+            waits = payer.signer is not None or not _is_above_base(request)
             try:
-                return await self._place(known, payer, payee, pricing, amount)
+                placing = self._mandates.reserve(payer, payee, pricing, amount, waits=waits)
+                return await known.count(placing, amount)
             except TallystickError as error:
                 drop_frames(error)
                 _raise_unless_shortage(error, payer, pricing)
                 if payee.is_own and _is_free(request, pricing):
                     return NoHold()
                 allowance = await self._allowance(payer, payee, error)
-                known.correct(allowance if payer.signer else None)  # a mandate hides the balance
+                known.update(allowance if payer.signer else None)
                 if not self._fit_share(request, payer, known, price, amount):
                     known.expire_soon()
                     is_busy = refusals.is_busy(error)
@@ -66,21 +69,9 @@ class HoldSizer:
                     if fit == request.cap and is_busy:  # the money has come back, but too late
                         raise
                     # If the refused cap seems to fit, the allowance was already outdated.
-                    request.cap = fit if fit < request.cap else (fit + 1) // 2
+                    request.cap = fit if fit < request.cap else max(request.min_cap, (fit + 1) // 2)
                 amount = price(request.output_bound)
         raise FundsBusy
-
-    async def _place(
-        self, known: KnownAllowance, payer: Payer, payee: Payee, pricing: Pricing, amount: int
-    ) -> Hold:
-        known.held += amount
-        try:
-            hold = await self._mandates.reserve(payer, payee, pricing, amount)
-        except BaseException:
-            known.end_hold(amount, 0)
-            raise
-        hold.on_end = partial(known.end_hold, amount)
-        return hold
 
     def _fit_share(
         self,
@@ -100,9 +91,10 @@ class HoldSizer:
         # Overlapping calls pay for their prompts from their shares, to leave room for more calls.
         for_output = known.share - (prompt_cost if self._holds.has_calls(payer) else 0)
         for_output = max(0, min(for_output, known.max_hold - prompt_cost - 1))
-        if for_output >= amount - prompt_cost:
+        output_cost = max(1, amount - prompt_cost)
+        if for_output >= output_cost:
             return False
-        cap = request.cap * for_output // (amount - prompt_cost)
+        cap = request.cap * for_output // output_cost
         request.cap = max(cap, request.base_cap)
         return True
 
@@ -133,10 +125,10 @@ class HoldSizer:
         """
         if payer.signer is None and isinstance(error, FundsRefused):
             return None  # a mandate does not reveal the balance
-        if error not in self._allowances:
+        if error not in self._at_refusal:
             held = self._holds.held_for(payer)
-            self._allowances[error] = await read_allowance(self._client, payer, payee, *held)
-        return self._allowances[error]
+            self._at_refusal[error] = await read_allowance(self._client, payer, payee, *held)
+        return self._at_refusal[error]
 
     def _insufficient_funds_error(
         self,
@@ -163,16 +155,18 @@ class HoldSizer:
 def _advice(request: Request, fit: int | None) -> str:
     """Returns what the user of a refused call can change. `fit` is the highest cap, if known."""
     field, other_cures = request.api.cap_field, "Add funds, or start a shorter conversation."
+    if request.min_cap:
+        return f"A compaction needs funds for {request.min_cap:,} output tokens. {other_cures}"
     if fit == 0:
         return f"No {field} would fit: the prompt alone can cost more. {other_cures}"
     if fit and fit < request.cap:
         advice, value = f"{field}={fit} would fit.", fit
     else:
         advice, value = f"A lower {field} may fit.", request.cap
-    if request.is_cap_added:  # the client may have no such setting, like Codex
+    if request.is_cap_added or value // 2 < limits.MIN_USEFUL_CAP:  # Codex has no such setting
         return f"{other_cures} {advice}"
     if request.api.path == "messages":  # half, so that the session's next calls fit too
-        return f"{advice} In Claude Code, set CLAUDE_CODE_MAX_OUTPUT_TOKENS={value // 2 or 1}."
+        return f"{advice} In Claude Code, set CLAUDE_CODE_MAX_OUTPUT_TOKENS={value // 2}."
     return advice
 
 
@@ -226,4 +220,4 @@ def _largest_cap(request: Request, pricing: Pricing, prompt_tokens: int, amount:
         output = (cap + request.thinking_tokens) * request.choices
         cost = pricing.maximum(prompt_tokens, output, request.unused_meter)
         low, high = (cap, high) if cost <= amount else (low, cap - 1)
-    return low
+    return low if low >= request.min_cap else 0

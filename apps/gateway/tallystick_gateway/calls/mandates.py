@@ -136,10 +136,12 @@ class MandateRenewals:
         self._received: defaultdict[AccountId, _ReceivedMandates] = defaultdict(_ReceivedMandates)
         self._searches: WeakKeyDictionary[BaseException, asyncio.Task[Payer]] = WeakKeyDictionary()
 
-    async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
+    async def reserve(
+        self, payer: Payer, payee: Payee, pricing: Pricing, amount: int, *, waits: bool = True
+    ) -> Hold:
         """Like `Holds.reserve`, but tries a refused mandate's successor."""
         try:
-            return await self._holds.reserve(payer, payee, pricing, amount)
+            return await self._holds.reserve(payer, payee, pricing, amount, waits=waits)
         except TallystickError as error:
             if payer.signer or error.code not in _RENEWABLE:
                 raise
@@ -148,7 +150,9 @@ class MandateRenewals:
             mandate = (await asyncio.shield(self._searches[error])).mandate_to(payee)
             if mandate is None or mandate == payer.mandate_to(payee):
                 raise
-        return await self._holds.reserve(payer.under(mandate, payee), payee, pricing, amount)
+        return await self._holds.reserve(
+            payer.under(mandate, payee), payee, pricing, amount, waits=waits
+        )
 
     async def _find_renewed_payer(self, payer: Payer, payee: Payee) -> Payer:
         with suppress(TimeoutError, TallystickError):  # then the refusal stands

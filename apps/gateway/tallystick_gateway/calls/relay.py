@@ -312,7 +312,7 @@ class Relay:
         self._upstream.health.failed(self._caller.customer, call, own_tokens)
 
     def _tally_added_cap(self) -> None:
-        """A cap that was lowered for the funds or the context is not the route's fault."""
+        """Leaves out a cap below the route's lowest, which no setting would have raised."""
         request, reader, route = self._request, self._reader, self._request.route
         if request.is_cap_added and request.cap >= route.base_cap:
             is_unanswered = reader.has_reached_cap and not reader.has_answer

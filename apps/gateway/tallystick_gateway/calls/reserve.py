@@ -85,13 +85,10 @@ class Reserver:
         request = plan.take()
         tokenizer = plan.upstream.tokenizer
         bound, estimate = await self._size_prompt(request, tokenizer, plan.caller)
-        room = (request.route.context_length or 0) - estimate
-        if request.is_cap_added and room > 0:
-            request.cap = min(request.cap, room)
+        request.add_cap(request.base_cap, estimate)  # as in an x402 offer
         plan.first = plan.first or (plan.upstream, bound, request.output_bound)
-        if request.is_cap_added and plan.caller.payer is not None:  # `HoldSizer` fits it to funds
-            highest = request.route.default_cap
-            request.cap = min(highest, room) if room > 0 else highest
+        if plan.caller.payer is not None:  # `HoldSizer` lowers it to the funds
+            request.add_cap(request.route.default_cap, estimate)
         hold = await self._hold(plan, bound)
         request.id, plan.attempts = hold.id.hex(), plan.attempts + 1
         if request.prompt.files and plan.upstream.provider.payee.is_own:

@@ -71,7 +71,7 @@ class TallyChecks:
 def _low_cap(upstream: Upstream) -> Problem | None:
     if not upstream.health.tally.has_unanswered(upstream.route):
         return None
-    return ProblemKind.CAP_BEFORE_ANSWER.of(model=upstream.model, tokens=upstream.route.default_cap)
+    return ProblemKind.CAP_BEFORE_ANSWER.of(model=upstream.model, tokens=upstream.route.base_cap)
 
 
 def _many_failures(upstream: Upstream) -> Problem | None:

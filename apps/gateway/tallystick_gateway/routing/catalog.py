@@ -26,7 +26,7 @@ from tallystick_gateway.upstreams.tokenizer import Tokenizer
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _SET_BY_HUB: Final = """
     answer_timeout_s finish_abandoned first_token_timeout_s forward_trace hidden_reasoning recount
-    recount_tolerance scales_to_zero template_tokens tokenizer
+    recount_tolerance template_tokens tokenizer
     """.split()  # noqa: SIM905 - one name per line would hide the code
 
 
@@ -217,6 +217,7 @@ def _configured_upstreams(
             changes = {name: getattr(own, name) for name in _SET_BY_HUB}
             changes |= _pays_hidden_reasoning(own, terms[provider])
             changes["max_output"] = min(own.max_output, route.max_output)
+            changes["scales_to_zero"] = False  # a provider must not evade the test calls
             changes["default_output"] = own.default_output or route.default_output
             joined = route.with_secret(file.upstream_secret, {}).with_limits(
                 JoinedLimits(own.max_output, terms[provider].networks_for(route.upstream)), changes

@@ -15,6 +15,8 @@ _NEVER_ADMITTED: Final = re.compile(
     | image_generation | item_reference | mcp | multi_agent | openrouter | program
     | programmatic_tool_calling | reasoning_deadline | server_tool | tool_search | url_context
     | web_extractor | web_fetch | web_search | x_search | (input_)?(audio|video)
+    | attachment_search | bing | document_library | fetch_url | google_?maps | googlesearch
+    | live_search | web_browser
     ) ([_:].*)?
     | compaction | retrieval | shell
     """,
@@ -23,7 +25,11 @@ _NEVER_ADMITTED: Final = re.compile(
 
 
 def can_admit(kind: str) -> bool:
-    return bool(_TYPE.fullmatch(kind)) and not _NEVER_ADMITTED.fullmatch(kind)
+    return bool(_TYPE.fullmatch(kind)) and not is_never_admitted(kind)
+
+
+def is_never_admitted(kind: str) -> bool:
+    return bool(_NEVER_ADMITTED.fullmatch(kind))
 
 
 def type_in(entry: str) -> str | None:
@@ -35,6 +41,7 @@ def admission_advice(prefix: str, kind: str) -> str:
     """Returns a sentence to append to the refusal of a type, or "" if no entry can admit it."""
     if not can_admit(kind):
         return ""
-    return (
-        f" If the client handles it, the seller can add `{prefix}{kind}` to the route's `fields`."
-    )
+    entries = f"`{prefix}{kind}`"
+    if (tool := kind.removesuffix("_call_output")) != kind:  # the other two were only dropped
+        entries += f", `{ITEMS}{tool}_call` and `{TOOLS}{tool}`"
+    return f" If the client handles it, the seller can add {entries} to the route's `fields`."

@@ -32,7 +32,9 @@ AUTO: Final = "auto"
 DefaultOutput: TypeAlias = Annotated[int, Field(gt=0, le=10_000_000)] | Literal["auto"]
 _METERS: Final = {meter.label: meter for meter in Meter}
 # Settings that belong to one server or to the whole model, and those that belong to one provider.
-_NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
+_NOT_INHERITED: Final = frozenset(
+    {"upstream", "secret_variable", "region", "scales_to_zero", "order", "upstreams"}
+)
 # A route without an upstream needs one of these.
 _FOR_JOINED: Final = frozenset(
     {"order", "tokenizer", "hidden_reasoning", "max_price", "template_tokens"}
@@ -105,7 +107,7 @@ class Route(Section):
         first_token_timeout_s: How long to wait for a stream's first token if another upstream can
             take over.
         scales_to_zero: Whether to send the server no polls and test calls, so that it can sleep.
-            Set it on each route of that server.
+            Set it on each route of that server. `upstreams` and joined providers do not inherit it.
         provider: Who is paid for this server's calls, if not the gateway's own provider.
         region: Where the server is, if not in its provider's region.
         order: How to choose among upstreams: by `price`, by `latency`, by `priority` as they are

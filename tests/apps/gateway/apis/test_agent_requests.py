@@ -1,14 +1,18 @@
 """Requests in the shapes of Codex and Claude Code, and of their future versions."""
 
 import json
+import re
 
 import pytest
 from tests.apps.gateway.conftest import HELLO
 
+from tallystick import Usage
 from tallystick_gateway import Route
 from tallystick_gateway.apis import APIS
+from tallystick_gateway.apis.base import ChargeReport
 from tallystick_gateway.apis.bounded_usage import tools_of
 from tallystick_gateway.errors import ApiError
+from tallystick_gateway.upstreams.estimates import new_tracker
 
 LONG = "x" * 5_000
 FUNCTION = {"type": "function", "name": "add", "description": LONG, "parameters": {}}
@@ -87,6 +91,10 @@ def test_what_the_client_runs_is_forwarded_and_held(api, given):
     [
         ("input[].hologram", *items(NEW)),
         ("input[].hologram", *blocks(NEW)),
+        ("input[].hologram", *blocks({"type": "tool_result", "content": [NEW]})),
+        ("input[].hologram", *items({"type": "reasoning", "summary": [NEW]})),
+        ("input[].hologram", *items(NEW | {"tools": {"add": [FUNCTION]}})),
+        ("input[].hologram", "chat/completions", blocks(NEW)[1]),
         ("tools[].hologram", *items({"type": "additional_tools", "tools": [NEW]})),
         *(
             ("tools[].hologram", x, {"tools": [NEW]})
@@ -127,6 +135,9 @@ def test_a_servers_tool_gets_through_nowhere(tool):
         {"type": "item_reference", "id": "a"},
         {"type": "mcp_approval_response"},
         {"type": "program"},
+        {"type": "document_library"},
+        *({"type": "box", "config": {"tools": [each]}} for each in HOSTED),
+        *({"type": "box", "source": {"type": x}} for x in ("url", "base64", "item_reference")),
         {"type": "hologram", "parts": [{"file_id": "a"}]},
     ],
 )
@@ -142,12 +153,15 @@ def test_tools_within_the_input_count_as_tools():
     request = parse("responses", input=[item], tools=[{"type": "web_search"}], **options)
     assert options.items() <= request.fields.items()
     assert tools_of(request) == [FUNCTION]
+    item["tools"].append({"type": "web_search"})
+    with pytest.raises(ApiError, match="requires the server-side tool"):
+        parse("responses", input=[item], tool_choice={"type": "web_search"})
 
 
-def test_an_automatic_cap_allows_a_compaction():
+def test_an_added_cap_allows_a_compaction():
     given = {"input": [*HELLO, {"type": "compaction_trigger"}]}
     assert parse("responses", **given).cap == 20_000
-    assert parse("responses", default_output=50, **given).cap == 50
+    assert parse("responses", default_output=50, **given).cap == 20_000
     assert parse("responses", max_output_tokens=50, **given).cap == 50
 
 
@@ -155,3 +169,27 @@ def test_only_the_headers_about_the_format_are_forwarded():
     lite = {"x-openai-internal-codex-responses-lite": "true"}
     others = {"x-codex-exclude": "usage", "x-codex-beta-features": "fast", "openai-project": "a"}
     assert APIS["responses"].forwarded_headers(lite | others) == lite
+
+
+def test_one_refusal_names_all_entries_for_a_new_tool():
+    history = [{"type": "hologram_call"}, {"type": "hologram_call_output"}]
+    given = {"input": history, "tools": [FUNCTION, NEW]}
+    with pytest.raises(ApiError) as caught:
+        parse("responses", **given)
+    entries = re.findall("`(.*?)`", caught.value.message)
+    assert_forwarded_and_held(parse("responses", entries, **given), given)
+
+
+def test_a_compaction_is_delivered_only_once_it_is_paid():
+    request, charge = parse("responses", stream=True), ChargeReport(Usage({}), "1", {})
+    reader, item = (
+        request.api.reader(request, new_tracker(request)),
+        SEALED | {"type": "compaction"},
+    )
+    for event in (
+        {"type": "response.output_item.done", "item": item},
+        {"type": "response.completed", "response": {"output": [item]}},
+    ):
+        assert reader.read_event(json.dumps(event).encode()) == b""
+    assert reader.end_stream(charge).count(LONG.encode()) == 2
+    assert LONG.encode() not in reader.response_body(charge, paid_share=0.5)

@@ -73,15 +73,34 @@ OWN = {"cost": 815, "price": 815}
         ("chat/completions", {"choices": [{"message": {"tool_calls": [{"function": OWN}]}}]}),
         ("completions", {"choices": [{"text": "cost", "logprobs": {"top_logprobs": [OWN]}}]}),
         ("messages", {"content": [{"type": "tool_use", "input": OWN}], "stop_reason": "tool_use"}),
-        ("responses", {"output": [], "metadata": OWN}),
+        ("responses", {"output": [], "metadata": OWN | {"total_cost": 4711}}),
+        ("chat/completions", {"choices": [], "metadata": OWN}),
         ("responses", {"output": [], "tools": [{"parameters": {"properties": OWN}}]}),
         ("embeddings", {"data": [OWN]}),
     ],
 )
 def test_a_whole_response_loses_the_cost_and_keeps_the_customers_own_fields(api, body):
     route = Route(upstream="http://127.0.0.1:1/v1", max_output=9 * APIS[api].generates)
-    request = APIS[api].parse({x: GIVEN[x] for x in ("model", *APIS[api].required)}, {"m": route})
+    request = APIS[api].parse(
+        {x: GIVEN[x] for x in ("model", *APIS[api].required)} | {"metadata": OWN}, {"m": route}
+    )
     reader = APIS[api].reader(request, new_tracker(request))
     reader.read_body(json.dumps(body | USAGE | ROUTER).encode())
     sent = reader.response_body(ChargeReport(Usage({}), "1", {}))
     assert (b"4711" in sent, sent.count(b"815"), reader.vendor_cost.unit) == (False, 2, "USD")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"provider_metadata": {"gateway": {"routing": 4711}}},
+        {"x_groq": {"usage": {"currency": 4711}}},
+        {"x_groq": {"usage": {"input": {"cost": 4711}}}},
+    ],
+)
+def test_a_chunk_reveals_nothing_of_the_sellers_purchase(fields):
+    request = parse("chat/completions", stream=True)
+    read = request.api.reader(request, new_tracker(request)).read_event
+    sent = read(json.dumps({"choices": [{"delta": {"content": "Hi"}}]} | fields).encode())
+    assert (b"Hi" in sent, b"4711" in sent) == (True, False)
+    assert read(b'{"choices": [], "usage": {"cost": 1}}') == b""

@@ -32,12 +32,12 @@ def aborted_stream(api, text):
             {"type": "response.completed", "response": {"status": "cancelled"} | USAGE},
         ],
         "messages": [
-            {"type": "message_start", "message": USAGE},
+            {"type": "message_start", "message": {"id": "chatcmpl-1"} | USAGE},
             {"type": "content_block_delta", "index": 0, "delta": {"text": text}},
             {"type": "message_delta", "delta": {"stop_reason": None}} | USAGE,
             {"type": "message_stop"},
         ],
-    }.get(api, [{"choices": [each]} | USAGE for each in chunks])
+    }.get(api, [{"choices": chunks[:1]}, {"choices": chunks[1:]} | USAGE])
     return "".join(f"data: {x}\n\n" for x in [*map(json.dumps, events), "[DONE]"]).encode()
 
 
@@ -76,3 +76,10 @@ async def test_an_aborted_call_falls_back(place, api):
             assert (reply.status, "w4" in reply.text, "Half" in reply.text) == (200, True, False)
     assert len(place.model.asked) == 6
     assert [each[:2] for each in place.charged] == [(fake_model.PROMPT_TOKENS, 5)] * 6
+
+
+async def test_another_servers_answer_without_a_stop_reason_is_served(place):
+    body = {"id": "msg_1", "content": [{"type": "text", "text": "Hi"}], "stop_reason": None}
+    place.model.raw = json.dumps(body | USAGE).encode()
+    async with Gateway(place.settings()) as gateway:
+        assert (await call(place, gateway, "messages", is_stream=False)).status == 200

@@ -8,7 +8,7 @@ from tests.apps.gateway.calls.balances import leave_only
 from tests.apps.gateway.conftest import HELLO, OUTPUT, PRICES
 from tests.apps.gateway.waiting import until
 
-from tallystick import LimitOf, NameKind
+from tallystick import LimitOf, NameKind, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, Route, limits
 from tallystick_gateway.billing import allowances
 
@@ -113,6 +113,9 @@ async def test_a_402_names_what_the_user_of_an_agent_can_change(place):
             assert reply.status == 200
         reply = await place.post(gateway, "responses", {"input": "word " * 1_000})
         assert "start a shorter conversation" in reply.text
+        await set_balance(place, 100 * OUTPUT)
+        reply = await place.post(gateway, "messages", {"messages": HELLO, "max_tokens": 999})
+        assert ("Add funds" in reply.text, "CLAUDE" in reply.text) == (True, False)
 
 
 @pytest.mark.parametrize("value", ["automatic", 0, 10**8])
@@ -130,3 +133,56 @@ async def test_only_a_request_for_a_long_cache_holds_its_price(place):
     async with Gateway(place.settings({"prices": PRICES | {"cache_write_12h": "5000"}})) as gateway:
         assert (await place.post(gateway, "responses", body)).status == 200
         assert (await place.post(gateway, "responses", body | long_cache)).status == 402
+
+
+async def test_a_compaction_gets_its_whole_cap_or_a_402(place):
+    await set_balance(place, 21_000 * OUTPUT)
+    body = {"input": [*HELLO, {"type": "compaction_trigger"}]}
+    async with Gateway(place.settings(AUTO | {"context_length": 9_000})) as gateway:
+        await place.post(gateway, "responses", body)
+        assert place.model.asked[0].body["max_output_tokens"] == 20_000
+        await set_balance(place, 12_000 * OUTPUT)
+        reply = await place.post(gateway, "responses", body)
+        assert (reply.status, "Add funds" in reply.text) == (402, True)
+
+
+async def overlapping_caps(place, payers):
+    keys = [place.key_for(each, f"key-{index}") for index, each in enumerate(payers)]
+    place.model.stops_at, calls = 1, []
+    async with Gateway(place.settings(AUTO)) as gateway:
+        for place.api_key in keys:
+            calls.append(asyncio.create_task(place.chat(gateway)))
+            await until(lambda: len(place.model.asked) == len(calls))
+        place.model.goes_on.set()
+        await asyncio.gather(*calls)
+    return [each.body["max_tokens"] for each in place.model.asked]
+
+
+async def test_the_holds_of_an_accounts_other_keys_count(place):
+    market, key = place.market, SigningKey(b"\x77" * 32)
+    await set_balance(place, 16_000 * PER_TOKEN)
+    await market.client.keys.add(key, Scope.SPEND)
+    signers = market.payer, Signer(key, market.payer.principal), market.payer
+    payers = [Payer(market.payer_account, each.principal, each) for each in signers]
+    assert await overlapping_caps(place, payers) == pytest.approx([16_000, 14_000, 12_250], abs=99)
+
+
+async def test_under_a_mandate_the_cap_falls_before_a_call_waits(place, monkeypatch):
+    monkeypatch.setattr(limits, "WAIT_FOR_HOLDS_S", 3_600)
+    market = place.market
+    await set_balance(place, 42_000 * OUTPUT)
+    given = await market.client.mandates.give(
+        market.payer_account, market.payee.principal, 10**9, expires_in_s=86_400
+    )
+    payer = Payer(market.payer_account, market.payer.principal, mandate=given.id)
+    assert await overlapping_caps(place, [payer] * 3) == [32_768, 4_096, 4_096]
+
+
+async def test_a_failed_read_gives_the_lowest_cap_only_for_a_moment(place, monkeypatch):
+    await set_balance(place, 99_000 * PER_TOKEN)
+    async with Gateway(place.settings(AUTO)) as gateway:
+        with monkeypatch.context() as patch:
+            patch.setattr(allowances, "read_allowance", lambda *_: asyncio.sleep(0))
+            assert await cap_of(place, gateway) == 4_096
+        place.pass_time(2)
+        assert await cap_of(place, gateway) == 32_768

@@ -284,7 +284,7 @@ async def test_a_server_whose_calls_succeed_is_up(place, server, monkeypatch, fa
 async def test_a_server_that_scales_to_zero_gets_only_customers_calls(place, server):
     place.model.status, server.failure = 503, error(503, "Starting")
     route = {"scales_to_zero": True, "listed_as": "gpt-4o"}
-    route["upstreams"] = [{"upstream": server.url, "scales_to_zero": False}]
+    route["upstreams"] = [{"upstream": server.url}]
     async with Gateway(place.settings(route)) as gateway:
         for path in ("models", "/health", "/ready"):
             assert (await place.post(gateway, path, None)).status == 200
