@@ -165,7 +165,10 @@ def test_a_session_is_charged_exactly_and_can_spend_most_of_a_small_budget(shop,
     sale.work(program)
     print(f"Session: {len(sale.vendor.calls)} calls, {sale.spent(key)} USD")
     sale.vendor.script, sale.vendor.reasoning = program.script()[:1] * 80, 1_000
-    assert program.cure in (said := program.ask(TASK)), said
+    said = program.ask(TASK)
+    while "reason: max_output_tokens" in said:  # the last funds bought only a part of a turn
+        said = program.ask(TASK)
+    assert program.cure in said, said
     print(f"Until the 402: {len(sale.vendor.calls)} calls, {sale.spent(key)} USD")
     assert 3.5 <= sale.spent(key) <= 5
 

@@ -54,9 +54,15 @@ def _in_usd(value: object) -> VendorCost | None:
 
 def may_have_cost(data: bytes) -> bool:
     """Whether JSON can have a field that `without_cost` removes. Quick enough for each chunk."""
-    find = data.find
-    names = find(b"ost"), find(b"ric"), find(b"credits"), find(b"_spent"), find(b"currency")
-    return max(names) >= 0 or find(b'"gateway"') >= 0
+    text = data.decode("latin-1")  # searching bytes, or with a pattern, is slower
+    return (
+        "ost" in text
+        or "ric" in text
+        or "credits" in text
+        or "_spent" in text
+        or "currency" in text
+        or "gateway" in text
+    )
 
 
 def find_cost(event: Json, earlier: VendorCost | None) -> VendorCost | None:
