@@ -40,7 +40,8 @@ _NAMES: Final = {
         CitedNotFound ClaimNotFound ClaimOpen ClaimRefused ConfigurationError ConnectionFailed
         CorrectionExceeds CorrectionRefused CorrectionTooLate CreditInUse DelegationInvalid
         DisputeNotFound DisputeRefused FundsHeld FundsRefused GrantNotFound GrantRefused
-        HoldExhausted HoldExpired HoldNotFound HoldRefused IdConflict InsufficientFunds
+        HoldExhausted HoldExpired HoldNotAccepted HoldNotFound HoldRefused IdConflict
+        InsufficientFunds
         InvalidArgument InvalidEnvelope InvalidQuote InvalidRecord InvalidVoucher KeyNotFound
         KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused LimitWidened ListNotFound
         LookupFailed MakerCannotPay MandateNotFound MandateRefused NameNotFound NettingRefused

@@ -50,6 +50,7 @@ from tallystick.errors import GrantNotFound as GrantNotFound
 from tallystick.errors import GrantRefused as GrantRefused
 from tallystick.errors import HoldExhausted as HoldExhausted
 from tallystick.errors import HoldExpired as HoldExpired
+from tallystick.errors import HoldNotAccepted as HoldNotAccepted
 from tallystick.errors import HoldNotFound as HoldNotFound
 from tallystick.errors import HoldRefused as HoldRefused
 from tallystick.errors import IdConflict as IdConflict

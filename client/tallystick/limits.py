@@ -250,13 +250,25 @@ PAYOUT_ROWS_PER_CALL: Final = 8_000
 MAX_PAYOUT_HISTORY_RECORDS: Final = 500_000
 MAX_PAYOUT_HISTORY_S: Final = 60.0
 
-# The most captures and releases in a shared envelope. Priced captures then take about 48 KiB.
+# The most calls that share an envelope. Priced captures then take 32 to 48 KiB, and holds 64 KiB.
 MAX_CAPTURES_PER_ENVELOPE: Final = 128
 # Smaller halves would not repay the fixed cost of a second block.
 MIN_CAPTURES_PER_HALF: Final = 24
 # The least time between a key's shared envelopes while one is in flight. A client then sends about
 # 200 a second, an eighth of what a principal sustains, however its calls are spread in time.
 CAPTURE_INTERVAL_S: Final = 0.005
+# A shared envelope is full at this many records, which holds with attached quotes can reach.
+MAX_SHARED_RECORDS: Final = 1_024
+# How long captures wait for each other when their payee's quota of envelopes is nearly used up.
+MAX_CAPTURE_DELAY_S: Final = 0.25
+# A capture is not delayed this close to its deadline or its hold's expiry. An election fits in it.
+URGENT_CAPTURE_S: Final = 3.0
+# The end of an accepted hold's lifetime is kept for its capture, also on a distant ledger.
+CAPTURE_MARGIN_S: Final = 5.0
+# How long an accepted hold is remembered if the client has no genesis to tell its longest lifetime.
+UNKNOWN_HOLD_LIFETIME_S: Final = 400 * 86_400
+# The entries in each cache of prepared terms or prices. A full cache starts again.
+MAX_PREPARED: Final = 256
 # How fast other clients are assumed to use up a payee's quota between two reads of it.
 FASTEST_ENVELOPES_PER_S: Final = 20_000
 # The timeout for reading a payee's quotas. It allows for a new connection to a distant node.

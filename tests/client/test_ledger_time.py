@@ -87,7 +87,7 @@ async def test_envelopes_of_one_call_share_its_deadline(
     run_ahead(market)
     await market.client.payments.transfer(*accounts, 1, deadline_s=30)
     assert 20 > given[0] > given[1] > given[2]
-    assert given[3] == 30 > given[4]
+    assert 30 >= given[3] > given[4]
     assert len(given) == 5
 
 

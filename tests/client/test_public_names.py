@@ -19,7 +19,7 @@ from tallystick.prices import errors as price_errors
 OTHERS = {
     *("Any", "AsyncGenerator", "Awaitable", "Callable", "Coroutine", "Decimal", "Iterable"),
     *("Iterator", "None", "NoneType", "Optional", "Path", "Sequence", "Union", "UUID"),
-    *("BackgroundTasks", "HasPrincipal", "HoldRecords", "Reserve", "HoldPricing"),
+    *("BackgroundTasks", "HasPrincipal", "HoldRecords", "ReserveRecord"),
 }
 
 

@@ -41,6 +41,7 @@ EXCEPTIONS: Final = {
     ),
     # The SDK has the other side of these, and the two must agree.
     "prices._server_usage": ("apis/* calls/recount", "`reconcile` reads usage as the gateway did"),
+    "holding.offers": ("calls/x402", "x402 and `holds.accept` compare a hold with an offer alike"),
     "statements._charges": (
         "billing/* customers/call_history reports/call_details",
         "`reconcile` and the gateway must find the same charge in a record",

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, T
 from tallystick.base.method_groups import RemembersMethods, set_method_names
 from tallystick.reading.pagination import Paged
 from tallystick.transport import gevent_threads
+from tallystick.transport.fork_safety import running_loop
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -60,6 +61,12 @@ def background_loop() -> asyncio.AbstractEventLoop:
         return loop
 
 
+def is_background_loop() -> bool:
+    """Whether the caller runs on the background event loop. This takes no lock."""
+    loop = running_loop()
+    return loop is not None and loop is _LOOPS.get(os.getpid())
+
+
 def start(coroutine: Coroutine[Any, Any, _T]) -> "Future[_T]":
     """Schedules a coroutine on the background event loop and returns its future."""
     loop = background_loop()
@@ -68,9 +75,9 @@ def start(coroutine: Coroutine[Any, Any, _T]) -> "Future[_T]":
     return asyncio.run_coroutine_threadsafe(coroutine, loop)
 
 
-async def call_in_thread(function: Callable[[], None]) -> None:
+async def call_in_thread(function: Callable[[], _T]) -> _T:
     """Runs a blocking function in a worker thread."""
-    await (
+    return await (
         gevent_threads.run_in_thread(function)
         if gevent_threads.is_patched()
         else asyncio.to_thread(function)

@@ -44,6 +44,7 @@ class ClientCore:
         address_book: Path | str | None = None,
         members: Path | str | None = None,
         batch_captures: bool = False,
+        batch_holds: bool = False,
     ) -> None:
         """Creates a client without connecting to any node.
 
@@ -66,7 +67,12 @@ class ClientCore:
             members: A file that caches the ledger's membership. Without it, each new client fetches
                 the membership again.
             batch_captures: Whether concurrent captures and releases of one key share an envelope,
-                which lets a payee serve more calls. Each call still gets its own result.
+                which lets a payee serve more calls. Each call still gets its own result. As
+                the payee's quota of envelopes fills, they wait up to 250 ms for each other.
+            batch_holds: Whether concurrent holds of one key share an envelope, except those with an
+                idempotency key, a destination or their own `valid_for_s`. A payer then learns its
+                neighbors' hold IDs and result codes, and the amount of a neighbor whose account ID
+                it knows. `OutcomeUnknown.envelope` contains the neighbors' records.
 
         Raises:
             ConfigurationError: An endpoint, the ledger or the signer is invalid.
@@ -91,6 +97,7 @@ class ClientCore:
                 read_deadline_s=read_deadline_s,
                 members=None if members is None else Path(members),
                 batch_captures=batch_captures,
+                batch_holds=batch_holds,
             )
         )
 
@@ -119,6 +126,7 @@ class ClientCore:
         read_deadline_s: float = limits.DEFAULT_READ_DEADLINE_S,
         surroundings: Environment | None = None,
         batch_captures: bool = False,
+        batch_holds: bool = False,
     ) -> Self:
         """Creates a client from a profile file, a cluster directory or the environment.
 
@@ -134,6 +142,7 @@ class ClientCore:
             read_deadline_s: The default timeout for reads, in seconds.
             surroundings: The clock and source of randomness. Defaults to the system's.
             batch_captures: Whether concurrent captures and releases of one key share an envelope.
+            batch_holds: Whether concurrent holds do. See the constructor for what payers learn.
 
         Raises:
             ConfigurationError: The profile or a file that it refers to is missing or invalid.
@@ -144,8 +153,9 @@ class ClientCore:
             signer: Signer | None = key
         else:
             signer = settings.read_signer(None if key is None else find_key(key, profile))
-        # The constructor of an existing subclass may not accept this argument.
-        batching = {"batch_captures": True} if batch_captures else {}
+        # The constructor of an existing subclass may not accept these arguments.
+        options = {"batch_captures": batch_captures, "batch_holds": batch_holds}
+        batching = {name: True for name, is_on in options.items() if is_on}
         return cls(
             settings.endpoints,
             ledger,

@@ -1,20 +1,20 @@
 """The connection state shared by a client and its method groups."""
 
 import os
-from collections.abc import Callable, Coroutine, Hashable
-from dataclasses import replace
+import weakref
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.base.hold_admission import HoldAdmission
 from tallystick.base.refusal_details import add_details
 from tallystick.base.repeated_requests import with_original
 from tallystick.building.draft import Draft, Encodable, unsigned_fast_path
-from tallystick.building.envelopes import Stored
+from tallystick.building.envelopes import Sendable, Stored
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, InvalidArgument, ReferenceUsed, TooLate
 from tallystick.keys.keyfile import Signer
@@ -34,26 +34,44 @@ from tallystick.texts.id_resolution import NamedIds, Party
 from tallystick.transport import fork_safety, gevent_threads
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.bulk_submit_stream import SubmitStream
-from tallystick.transport.capture_batches import CaptureBatcher
+from tallystick.transport.finalization import close_dropped_client
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Answer, ReadMethod
-from tallystick.transport.retry import TimeLeft
+from tallystick.transport.retry import NO_DEADLINE, TimeLeft
+from tallystick.transport.submit_outcomes import Verdict
 from tallystick.transport.submitter import Submitter
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import NS_PER_S, LedgerId, PrincipalId, TimestampNs
-from tallystick_ledger.records import Capture, Record, Release
+from tallystick_ledger.records import Record
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 if TYPE_CHECKING:
     import asyncio
 
-_NO_DEADLINE = TimeLeft(None)
+    from tallystick.base.hold_state import HoldState
+
 # For drafts that only explain a rejection, so that they consume no real randomness.
 _FIXED_RANDOMNESS = Environment(random_bytes=lambda count: b"\x01" * count)
 _Id = TypeVar("_Id", bound=bytes)
 _Made = TypeVar("_Made")
+
+
+class Submission(Protocol):
+    """A request that has been sent, and that can be sent again in a new envelope."""
+
+    time: TimeLeft
+    valid_until_ns: int
+
+    def send(self) -> None:
+        """Builds a new envelope and queues it."""
+
+    def wait(self) -> Awaitable[Receipt]:
+        """Returns the outcome of the latest envelope."""
+
+    def draft(self) -> Draft:
+        """Returns the records that the receipt covers, to explain a rejection."""
 
 
 class Connection:
@@ -62,10 +80,15 @@ class Connection:
     `genesis` is set only if the client was given it. `ids` resolves hex IDs and address book names.
     `ledger_time` is a copy of `environment` whose clock is ledger time. `valid_for_s` is the
     lifetime of new envelopes, and `attempt_timeout_s` the wait before trying another node.
-    `finisher` completes captures in the background after their callers are cancelled. `members`
-    tracks current and past membership. `has_other_drafts` is whether a client subclass overrides
-    `draft`.
+    `members` tracks current and past membership. `has_other_drafts` is whether a client subclass
+    overrides `draft`. `loop` owns the sockets and queues.
+
+    Clients, method groups, holds, streams and pending captures refer to the connection, but sockets
+    and idle timers do not. So the sockets can be closed when the connection is garbage.
     """
+
+    _changes: ChangeReader | None
+    _holds: "HoldState | None"
 
     def __init__(
         self,
@@ -81,6 +104,7 @@ class Connection:
         read_deadline_s: float,
         members: Path | None = None,
         batch_captures: bool = False,
+        batch_holds: bool = False,
     ) -> None:
         self.ledger_id = ledger_id
         self.genesis = genesis
@@ -88,67 +112,104 @@ class Connection:
         self.pool = pool
         self.ids = ids
         self.environment = environment
-        self.ledger_time = replace(environment, now_ns=self._ledger_now_ns)
         self.valid_for_s = valid_for_s
         self.attempt_timeout_s = attempt_timeout_s
         self.read_deadline_s = read_deadline_s
         self.batch_captures = batch_captures
-        self.kept_cards = CardCache()
+        self.batch_holds = batch_holds
+        self.card_cache = CardCache()
         self.has_other_drafts = False
-        self.finisher = BackgroundTasks()
+        self.background_tasks = BackgroundTasks()
         self.members = MembershipTracker(genesis, pool, environment, members)
         self.decisions = DecisionVerifier(self.members)
-        pool.on_unknown_ca = partial(self.members.start_ca_search, self.finisher)
-        self._questions = Reader(pool, ledger_id, environment, attempt_timeout_s)
-        self._witnesses = Confirmer(
-            pool, self._questions, signers, environment.now_ns, attempt_timeout_s
+        pool.on_unknown_ca = partial(self.members.start_ca_search, self.background_tasks)
+        self._reader = Reader(pool, ledger_id, environment, attempt_timeout_s)
+        self._confirmer = Confirmer(
+            pool, self._reader, signers, environment.now_ns, attempt_timeout_s
         )
-        self._queue = self._new_submitter()
+        self.ledger_time = replace(environment, now_ns=self._confirmer.ledger_now_ns)
+        self._submitter = self._new_submitter()
         self._create_loop_state()
-        # the loop that owns the connections and queue
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self.loop: asyncio.AbstractEventLoop | None = None
         self._process_id = 0
 
     @property
     def reader(self) -> Reader:
         """The reader that sends read requests, bound to the running event loop."""
         self._bind_to_loop()
-        self.members.refresh_if_due(self.finisher)
-        return self._questions
+        self.members.refresh_if_due(self.background_tasks)
+        return self._reader
 
     @property
     def changes(self) -> ChangeReader:
         self._bind_to_loop()
+        if self._changes is None:
+            self._changes = self._new_change_reader()
         return self._changes
 
     @property
-    def hold_admission(self) -> HoldAdmission:
+    def holds(self) -> "HoldState":
+        """What this client's holds share on the running event loop."""
         self._bind_to_loop()
-        return self._hold_admission
+        if self._holds is None:
+            # A program that only pays does not load the code for holds.
+            from tallystick.base.hold_state import HoldState  # noqa: PLC0415
+
+            self._holds = HoldState(
+                self._submitter,
+                self.background_tasks,
+                partial(_read_own_quotas, self._reader),
+                self.ledger_time.now_ns,
+                batch_captures=self.batch_captures,
+                batch_holds=self.batch_holds,
+            )
+        return self._holds
+
+    @property
+    def default_timeout_s(self) -> float:
+        """How long the outcome of a new envelope can stay open."""
+        return self.valid_for_s + limits.DECISION_MARGIN_S
 
     @property
     def confirmer(self) -> Confirmer:
         self._bind_to_loop()
-        return self._witnesses
+        return self._confirmer
 
     @property
     def submitter(self) -> Submitter:
         """The queue that submits envelopes, bound to the running event loop."""
         self._bind_to_loop()
-        self.members.refresh_if_due(self.finisher)
-        return self._queue
+        self.members.refresh_if_due(self.background_tasks)
+        return self._submitter
+
+    async def finish_captures(self, timeout_s: float) -> None:
+        """Ends the holds that are in use, and waits for pending captures and background tasks."""
+        if self._holds is not None:
+            state = self._holds  # its holds may be from an earlier event loop
+            is_inherited = self._process_id != os.getpid()
+            self._bind_to_loop()
+            if not is_inherited:
+                state.end_holds()
+        await self.background_tasks.close(timeout_s)
 
     def close_readers(self) -> None:
         """Ends the change streams and the background work of reads."""
         self.changes.close()
-        self._hold_admission.close()
-        self._questions.close()
+        if self._holds is not None:
+            self._holds.admission.close()
+        self._reader.close()
 
     def stream(self) -> SubmitStream:
         self._bind_to_loop()
         return SubmitStream(
-            self.pool, self.ledger_time, self.attempt_timeout_s, self._witnesses.confirm_outcome
+            self.pool, self.ledger_time, self.attempt_timeout_s, self._confirm_for_stream
         )
+
+    async def _confirm_for_stream(
+        self, envelope: Sendable, verdict: Verdict | None = None, source: str = ""
+    ) -> Verdict | None:
+        """Confirms an outcome. Through this method, a stream keeps the connection alive."""
+        return await self._confirmer.confirm_outcome(envelope, verdict, source)
 
     def _bind_to_loop(self) -> None:
         """Binds the connection to the running event loop, and resets the connection if the loop has
@@ -159,38 +220,31 @@ class Connection:
                 process.
         """
         loop = fork_safety.running_loop()
-        if loop is None or loop is self._loop:
+        if loop is None or loop is self.loop:
             return
         fork_safety.require_grpc()
         gevent_threads.start_grpc()
-        if self._loop is not None:
-            if self._loop.is_running() and self._process_id == os.getpid():
+        if self.loop is not None:
+            if self.loop.is_running() and self._process_id == os.getpid():
                 raise ConfigurationError(
                     "The client is bound to another event loop that is still running.",
                     advice="Create one client per event loop, or use the blocking Client from "
                     "threads.",
                 )
             self.pool.drop_connections()
-            self.finisher.clear()
-            if not self._queue.is_closed:
-                self._queue = self._new_submitter()
+            self.background_tasks.clear()
+            if not self._submitter.is_closed:
+                self._submitter = self._new_submitter()
             self._create_loop_state()
-        self._loop, self._process_id = loop, os.getpid()
+        if self._process_id != os.getpid():
+            parts = self.pool, self.background_tasks, self._reader.close, os.getpid()
+            weakref.finalize(self, close_dropped_client, *parts).atexit = False
+        self.loop, self._process_id = loop, os.getpid()
 
     def _create_loop_state(self) -> None:
         """Creates the parts whose tasks and timers belong to one event loop."""
-        self._changes = self._new_change_reader()
         self._shared_reads = SharedReads()
-        self._hold_admission = HoldAdmission(self._read_own_quotas, self._ledger_now_ns)
-        self._captures = CaptureBatcher(lambda: self.submitter, self._capture_draft)
-
-    def _capture_draft(self, signer: Signer) -> Draft:
-        return self.draft(signer, None)  # a client subclass may have replaced this method
-
-    async def _read_own_quotas(self, signer: Signer) -> Quotas:
-        return await read_quotas(
-            self.reader, signer.principal, signer.key, limits.QUOTAS_DEADLINE_S
-        )
+        self._changes = self._holds = None  # created on first use
 
     def _new_change_reader(self) -> ChangeReader:
         decisions = None if self.genesis is None else self.decisions
@@ -200,19 +254,12 @@ class Connection:
 
     def _new_submitter(self) -> Submitter:
         return Submitter(
-            self.pool, self._witnesses.confirm_outcome, self.ledger_time, self.attempt_timeout_s
+            self.pool, self._confirmer.confirm_outcome, self.ledger_time, self.attempt_timeout_s
         )
-
-    def _ledger_now_ns(self) -> int:
-        """Returns local time, or the ledger's confirmed log time if the ledger is slightly
-        ahead.
-        """
-        now_ns, agreed_ns = self.environment.now_ns(), self._witnesses.time_ns
-        return agreed_ns if now_ns < agreed_ns < now_ns + limits.MAX_AHEAD_NS else now_ns
 
     def time_in(self, seconds: float) -> TimestampNs:
         """Returns the estimated log time `seconds` from now, in Unix nanoseconds."""
-        return TimestampNs(self._ledger_now_ns() + int(seconds * NS_PER_S))
+        return TimestampNs(self._confirmer.ledger_now_ns() + int(seconds * NS_PER_S))
 
     def within_s(self, deadline_s: float | None) -> float:
         return self.read_deadline_s if deadline_s is None else deadline_s
@@ -311,6 +358,11 @@ class Connection:
             self.ledger_time,
         )
 
+    def shared_draft(self, signer: Signer) -> Draft:
+        """Returns the draft of an envelope that several calls share."""
+        self.members.refresh_if_due(self.background_tasks)
+        return self.draft(signer, None)  # a client subclass may have replaced this method
+
     def stored(
         self,
         envelope: Stored | bytes,
@@ -334,56 +386,40 @@ class Connection:
         whose = principal or self.signers.principal_of(stored.signer)
         return stored if whose is None else Stored.from_bytes(envelope, whose)
 
-    async def send(
+    def send(
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
-    ) -> Receipt:
-        """Submits one record in its own envelope. This is the fast path of `make`."""
+    ) -> Coroutine[Any, Any, Receipt]:
+        """Submits one record in its own envelope. The caller must await the result immediately."""
+        time = NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
+        submission: Submission
         if self.has_other_drafts:
-            return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
-        who = self.signers.get(signer)
-        unsigned = unsigned_fast_path(
-            record, self.ledger_id, who, self.valid_for_s, self.ledger_time
-        )
-        if deadline_s is None:
-            # Wait until the envelope expires. It is new, so its whole lifetime is left.
-            time, deadline_s = _NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S
+            submission = _DraftSubmission(self, lambda draft: draft.add(record), signer, time)
         else:
-            time = TimeLeft(deadline_s)
-        try:
-            receipt = await self.submitter.begin(unsigned, deadline_s)
-        except TooLate:
-            if time.is_over or not self.is_behind(unsigned.valid_until_ns):
-                raise
-        else:
-            if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
-                return receipt
-            return await self._check_receipt(receipt, self._draft_like(record, who), time)
-        return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]
+            submission = _FastPathSubmission(self, record, self.signers.get(signer), time)
+        submission.send()
+        return self.complete(submission)
 
-    async def send_capture(
-        self, record: Capture | Release, signer: Signer | None, deadline_s: float | None
-    ) -> Receipt:
-        """Submits a record like `send`, but in a shared envelope if `batch_captures` is set."""
-        if not self.batch_captures:
-            return await self.send(record, signer, deadline_s)
-        self._bind_to_loop()
-        who, time = self.signers.get(signer), TimeLeft(deadline_s)
-        if deadline_s is None:
-            deadline_s = self.valid_for_s + limits.DECISION_MARGIN_S
-        batched = self._captures.add(record, who, deadline_s)
-        try:
-            receipt = await batched.future
-        except TooLate:
-            if time.is_over or not self.is_behind(batched.valid_until_ns):
-                raise
-            return await self.send(record, who, time.left_s)
-        if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
-            return receipt
-        return await self._check_receipt(receipt, self._draft_like(record, who), time)
+    async def complete(self, submission: Submission) -> Receipt:
+        """Returns the receipt of a submission, or raises if any of its records is rejected.
 
-    def _draft_like(self, record: Encodable, signer: Signer) -> Draft:
+        If the local clock is behind ledger time, the envelope may arrive already expired. Once
+        several nodes confirm that it will never be committed, it is rebuilt with ledger time and
+        resent. The deadline covers both attempts.
+        """
+        try:
+            receipt = await submission.wait()
+        except TooLate:
+            if submission.time.is_over or not self.is_behind(submission.valid_until_ns):
+                raise
+            submission.send()
+            receipt = await submission.wait()
+        if receipt.result_bytes or self._confirmer.is_ahead(receipt.timestamp_ns):
+            return await self._check_receipt(receipt, submission.draft(), submission.time)
+        return receipt
+
+    def draft_like(self, record: Encodable, signer: Signer | None) -> Draft:
         """Returns a draft of one record, which only serves to explain its rejection."""
-        draft = Draft(self.ledger_id, signer, 0.0, _FIXED_RANDOMNESS)
+        draft = Draft(self.ledger_id, self.signers.get(signer), 0.0, _FIXED_RANDOMNESS)
         draft.add(record)
         return draft
 
@@ -411,46 +447,97 @@ class Connection:
     ) -> tuple[_Made, Receipt]:
         """Builds and submits an envelope, and raises if any record is rejected.
 
-        If the local clock is behind ledger time, the envelope may arrive already expired. Once
-        several nodes confirm that it will never be committed, it is rebuilt with ledger time and
-        resent. So `fill` may be called twice, with different drafts, and `deadline_s` covers both
-        attempts. Returns the result of `fill`, and the receipt.
+        Returns the result of `fill`, and the receipt. `fill` may be called twice, with different
+        drafts: see `complete`.
         """
-        draft, time = self.draft(signer, valid_for_s), TimeLeft(deadline_s)
-        made = fill(draft)
-        try:
-            return made, await self.send_draft(draft, deadline_s, atomic=atomic)
-        except TooLate:
-            if time.is_over or not self.is_behind(draft.valid_until_ns):
-                raise
-        draft = self.draft(signer, valid_for_s)
-        made = fill(draft)
-        return made, await self.send_draft(draft, time.left_s, atomic=atomic)
+        submission = _DraftSubmission(self, fill, signer, TimeLeft(deadline_s), atomic, valid_for_s)
+        submission.send()
+        receipt = await self.complete(submission)
+        return submission.made, receipt
 
     def is_behind(self, valid_until_ns: int) -> bool:
         """Whether the local clock lags, so that `valid_until_ns` has passed on the ledger but not
         locally.
         """
-        return self.environment.now_ns() <= valid_until_ns < self._ledger_now_ns()
+        return self.environment.now_ns() <= valid_until_ns < self._confirmer.ledger_now_ns()
 
     async def send_draft(
         self, draft: Draft, deadline_s: float | None, *, atomic: bool = False
     ) -> Receipt:
         """Submits a draft and returns its receipt, or raises if a record is rejected."""
-        time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
+        time = NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
         receipt = await self.submitter.begin(draft.unsigned(atomic=atomic), deadline_s)
         return await self._check_receipt(receipt, draft, time)
 
     async def _check_receipt(self, receipt: Receipt, draft: Draft, time: TimeLeft) -> Receipt:
         """Updates the client's log time from a receipt, and raises if a record was rejected."""
-        if self._witnesses.is_news(receipt.timestamp_ns):
-            await self._witnesses.observe_time(receipt.timestamp_ns)
+        if self._confirmer.is_ahead(receipt.timestamp_ns):
+            await self._confirmer.observe_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None
         if error is None:
             return receipt
-        add_details(error, draft, self.ids, self.kept_cards)
+        add_details(error, draft, self.ids, self.card_cache)
         record = draft.record_at(error.index) if isinstance(error, ReferenceUsed) else None
         if isinstance(record, Record):
             finder = self.key_finder(draft.signer.principal, draft.signer, time.left_s)
             raise await with_original(error, record, finder)
         raise error
+
+
+@dataclass(slots=True)
+class _DraftSubmission(Generic[_Made]):
+    """An envelope with the records that `fill` adds. `made` is the result of `fill`."""
+
+    connection: Connection
+    fill: Callable[[Draft], _Made]
+    signer: Signer | None
+    time: TimeLeft
+    atomic: bool = False
+    valid_for_s: float | None = None
+    made: _Made = field(init=False)
+    valid_until_ns: int = field(init=False)
+    _draft: Draft = field(init=False)
+    _delivery: Awaitable[Receipt] = field(init=False)
+
+    def send(self) -> None:
+        draft = self._draft = self.connection.draft(self.signer, self.valid_for_s)
+        self.made, self.valid_until_ns = self.fill(draft), draft.valid_until_ns
+        envelope = draft.unsigned(atomic=self.atomic)
+        self._delivery = self.connection.submitter.begin(envelope, self.time.left_s)
+
+    def wait(self) -> Awaitable[Receipt]:
+        return self._delivery
+
+    def draft(self) -> Draft:
+        return self._draft
+
+
+@dataclass(slots=True)
+class _FastPathSubmission:
+    """An envelope with one record, which needs no `Draft`."""
+
+    connection: Connection
+    record: Encodable
+    signer: Signer
+    time: TimeLeft
+    valid_until_ns: int = field(init=False)
+    _delivery: Awaitable[Receipt] = field(init=False)
+
+    def send(self) -> None:
+        own = self.connection
+        envelope = unsigned_fast_path(
+            self.record, own.ledger_id, self.signer, own.valid_for_s, own.ledger_time
+        )
+        self.valid_until_ns = envelope.valid_until_ns
+        timeout_s = own.default_timeout_s if self.time is NO_DEADLINE else self.time.left_s
+        self._delivery = own.submitter.begin(envelope, timeout_s)
+
+    def wait(self) -> Awaitable[Receipt]:
+        return self._delivery
+
+    def draft(self) -> Draft:
+        return self.connection.draft_like(self.record, self.signer)
+
+
+async def _read_own_quotas(reader: Reader, signer: Signer) -> Quotas:
+    return await read_quotas(reader, signer.principal, signer.key, limits.QUOTAS_DEADLINE_S)

@@ -10,25 +10,26 @@ stream, so its observed usage is captured shortly before it expires.
 """
 
 import asyncio
+import math
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from tallystick import limits
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
 from tallystick.transport.background_tasks import BackgroundTasks
+from tallystick.transport.deadline_timer import DeadlineTimer
 from tallystick_ledger.ids import HoldId
 
 # The fraction of a hold's lifetime that remains when a renewal is due, and when a last capture is.
 _HALF: Final = 0.5
 _LAST_PART: Final = 0.25
-_LEAST_PAUSE_S: Final = 0.5
+_MIN_PAUSE_S: Final = 0.5
+# The timer looks at all holds, so it fires at most this often.
+_SWEEP_INTERVAL_S: Final = 0.05
 
 
 class RenewableHold(Protocol):
     id: HoldId
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the hold is open, meaning that this process has not closed it."""
 
     @property
     def life_s(self) -> float:
@@ -43,65 +44,93 @@ class RenewableHold(Protocol):
     async def charge_so_far(self) -> None:
         """Captures the usage observed so far, if this process is allowed to."""
 
+    async def end(self, *, is_complete: bool = True) -> object:
+        """Captures the observed usage and closes the hold."""
+
+
+@dataclass(slots=True)
+class _Schedule:
+    """Whether a hold is extended, and when it was last used, in event loop time."""
+
+    is_renewed: bool
+    used_at_s: float
+
+    def due_when_left_s(self, hold: RenewableHold) -> float:
+        return hold.life_s * (_HALF if self.is_renewed else _LAST_PART)
+
 
 class HoldRenewer:
-    """Renews a hold that is in use, and captures its usage before it expires."""
+    """Tracks a client's holds that are in use, with one timer for all of them."""
 
-    def __init__(self, hold: RenewableHold, finisher: BackgroundTasks) -> None:
-        self._hold = hold
-        self._finisher = finisher
-        self._is_kept = False
-        self._used_at_s = 0.0
-        self._timer: asyncio.TimerHandle | None = None
+    def __init__(self, background_tasks: BackgroundTasks) -> None:
+        self._background_tasks = background_tasks
+        self._now_s = asyncio.get_running_loop().time
+        self._holds: dict[RenewableHold, _Schedule] = {}
+        self._due_at_s: dict[RenewableHold, float] = {}
+        self._timer = DeadlineTimer(self._sweep)
 
-    def keep(self) -> None:
-        """Starts renewing the hold automatically."""
-        self.stop()
-        self._is_kept = True
-        self.record_use()
+    def renew(self, hold: RenewableHold) -> None:
+        """Starts renewing a hold."""
+        schedule = self._holds[hold] = _Schedule(True, self._now_s())
+        self._set_timer(hold, schedule)
 
-    def record_use(self) -> None:
-        """Records that the hold was just used, and starts the timer if needed."""
-        self._used_at_s = asyncio.get_running_loop().time()
-        if self._timer is None:
-            self._wait()
+    def record_use(self, hold: RenewableHold) -> None:
+        """Ensures that a hold's usage is captured before it expires or the client closes."""
+        schedule = self._holds.get(hold)
+        if schedule is None:
+            schedule = self._holds[hold] = _Schedule(False, 0.0)
+        schedule.used_at_s = self._now_s()
+        if hold not in self._due_at_s:
+            self._set_timer(hold, schedule)
 
-    def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+    def stop_renewing(self, hold: RenewableHold) -> None:
+        if schedule := self._holds.get(hold):
+            schedule.is_renewed = False
 
-    def renew_if_due(self) -> None:
-        """Starts renewing or capturing the hold if it expires soon, or else resets the timer."""
-        self._timer = None
-        if not self._hold.is_open:
-            return
-        idle_s = asyncio.get_running_loop().time() - self._used_at_s
-        self._is_kept = self._is_kept and idle_s < limits.HOLD_IDLE_S
-        if self._hold.left_s() > self._due_s:  # the expiry was extended meanwhile
-            self._wait()
-        else:
-            self._finisher.start(
-                self._renew_or_capture(), f"Charging the hold {self._hold.id.hex()}"
-            )
+    def forget(self, hold: RenewableHold) -> None:
+        self._holds.pop(hold, None)
+        self._due_at_s.pop(hold, None)
 
-    @property
-    def _due_s(self) -> float:
-        return self._hold.life_s * (_HALF if self._is_kept else _LAST_PART)
+    def end_all(self) -> None:
+        """Starts to capture and close all holds."""
+        holds, self._holds, self._due_at_s = self._holds, {}, {}
+        self._timer.cancel()
+        for hold in holds:
+            self._background_tasks.start(hold.end(is_complete=False), charging(hold.id))
 
-    def _wait(self) -> None:
-        left_s = self._hold.left_s()
-        in_s = max(left_s - self._due_s, left_s / 2, _LEAST_PAUSE_S)
-        self._timer = asyncio.get_running_loop().call_later(in_s, self.renew_if_due)
+    def _set_timer(self, hold: RenewableHold, schedule: _Schedule) -> None:
+        left_s = hold.left_s()
+        pause_s = max(left_s - schedule.due_when_left_s(hold), left_s / 2, _MIN_PAUSE_S)
+        due_at_s = self._due_at_s[hold] = self._now_s() + pause_s
+        self._timer.schedule(due_at_s)
 
-    async def _renew_or_capture(self) -> None:
-        if self._is_kept:
+    def _sweep(self, now_s: float) -> float:
+        """Starts the renewals and captures that are due, and returns when to look again."""
+        for hold in [hold for hold, due_at_s in self._due_at_s.items() if due_at_s <= now_s]:
+            schedule = self._holds[hold]
+            if now_s - schedule.used_at_s >= limits.HOLD_IDLE_S:
+                schedule.is_renewed = False
+            if hold.left_s() > schedule.due_when_left_s(hold):  # it was extended meanwhile
+                self._set_timer(hold, schedule)
+            else:
+                del self._due_at_s[hold]
+                work = self._renew_and_capture(hold, schedule)
+                self._background_tasks.start(work, charging(hold.id))
+        return max(min(self._due_at_s.values(), default=math.inf), now_s + _SWEEP_INTERVAL_S)
+
+    async def _renew_and_capture(self, hold: RenewableHold, schedule: _Schedule) -> None:
+        if schedule.is_renewed and hold in self._holds:
             try:
-                await self._hold.prolong()
+                await hold.prolong()
             except (ConnectionFailed, OutcomeUnknown):
                 pass  # retried at shorter intervals while time remains
             except TallystickError:  # the hold is closed or cannot be extended further
-                self._is_kept = False
-            if self._hold.is_open and self._hold.left_s() > 0:
-                self._wait()
-        await self._hold.charge_so_far()
+                schedule.is_renewed = False
+            if hold in self._holds and hold.left_s() > 0:
+                self._set_timer(hold, schedule)
+        await hold.charge_so_far()
+
+
+def charging(hold: HoldId) -> str:
+    """Returns what the log calls a capture that fails in the background."""
+    return f"Charging the hold {hold.hex()}"

@@ -55,7 +55,7 @@ class CardReader:
     ) -> ListedCard | None:
         """Returns a rate card with its prices, or None if it is not found."""
         now_ns = self._connection.environment.now_ns()
-        kept = self._connection.kept_cards.get_if_fresh(card, model, now_ns)
+        kept = self._connection.card_cache.get_if_fresh(card, model, now_ns)
         if kept is not None:
             return kept
         read = partial(self._read_listing, card, model, signer, deadline_s)
@@ -93,7 +93,7 @@ class CardReader:
 
         For a hold priced by a quote, `card` is the quote's ID, and only the names are fetched.
         """
-        kept = self._connection.kept_cards
+        kept = self._connection.card_cache
         found = kept.get(card, model)
         if found is None and quote is not None:
             read = partial(self._apply_quote, card, quote, signer, deadline_s)
@@ -129,7 +129,7 @@ class CardReader:
         missing = [
             (row, model)
             for row, model in wanted
-            if self._connection.kept_cards.get_updated(row, model) is None
+            if self._connection.card_cache.get_updated(row, model) is None
         ]
         lines = [await self.lines(row.card, model, signer, deadline_s) for row, model in missing]
         mentioned = [
@@ -154,12 +154,12 @@ class CardReader:
             for (row, model), own, own_ids in zip(missing, lines, mentioned, strict=True)
         }
         listed = [
-            read.get((row.card, model)) or self._connection.kept_cards.get_updated(row, model)
+            read.get((row.card, model)) or self._connection.card_cache.get_updated(row, model)
             for row, model in wanted
         ]
         for (_, model), card in zip(wanted, listed, strict=True):
             if card is not None:
-                self._connection.kept_cards.keep(card, model, now_ns)
+                self._connection.card_cache.keep(card, model, now_ns)
         return [card for card in listed if card is not None]
 
     async def lines(

@@ -62,7 +62,7 @@ class RelayerClient:
         ):
             return cached.offers
         if key not in self._asking:
-            self._asking[key] = self._connection.finisher.spawn(self._fetch_offers(agent))
+            self._asking[key] = self._connection.background_tasks.spawn(self._fetch_offers(agent))
             self._asking[key].add_done_callback(lambda _: self._asking.pop(key))
         return (await asyncio.shield(self._asking[key])).offers
 

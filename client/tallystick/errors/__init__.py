@@ -12,6 +12,7 @@
     ├── LedgerForked                  two signed histories of one ledger conflict
     │   └── LedgerRestored            the operators restored the ledger from a backup
     ├── HoldExhausted                 the hold cannot cover more usage: end the stream
+    ├── HoldNotAccepted               a caller's hold does not match the offer: do not serve
     ├── OutcomeUnknown                sent, but the outcome is unknown: call `resolve`
     │   └── BatchInterrupted          some rows of a batch may have been paid
     ├── NoRoute, ReferenceTaken       a cross-ledger payment was not started

@@ -95,6 +95,30 @@ class HoldExhausted(TallystickError):  # noqa: N818 - a public name
         self.pinned = pinned
 
 
+class HoldNotAccepted(TallystickError):  # noqa: N818 - a public name
+    """`holds.accept` refused a caller's hold. Do not serve the call. The hold is unchanged.
+
+    Attributes:
+        reason: `not_found` (also for other accounts), `mandate`, `used`, `terms`, `amount` or
+            `expiry`.
+    """
+
+    code = "HOLD_NOT_ACCEPTED"
+    default_advice = "The payer must place a new hold that matches the offer."
+    _MESSAGES: ClassVar[dict[str, str]] = {
+        "not_found": "No hold with this ID pays from the caller's account to the provider's.",
+        "mandate": "The hold was placed under a mandate, and not by the caller.",
+        "used": "The hold has already been used.",
+        "terms": "The hold's terms differ from the offer.",
+        "amount": "The hold is too small for this call.",
+        "expiry": "The hold expires too soon for this call.",
+    }
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(self._MESSAGES.get(reason, reason))
+        self.reason = reason
+
+
 class InvalidQuote(InvalidArgument):
     """Local verification found that the quote's signature is invalid."""
 
@@ -217,7 +241,7 @@ class OutcomeUnknown(TallystickError):  # noqa: N818 - a public name
         principal: The signing key's principal, which `resolve` needs along with the ID.
         valid_until_ns: The log time after which the envelope can no longer be committed.
         envelope: The envelope's bytes, which are always safe to resubmit.
-        record_indexes: The call's own records in an envelope that it shares (`batch_captures`), or
+        record_indexes: The call's own records in an envelope that it shares with others, or
             None. `resolve(error)` reports only on these records, but `envelope` and `envelope_id`
             cover the other callers' records too.
     """

@@ -45,8 +45,8 @@ class RecordResult:
 class Receipt:
     """The outcome of a committed envelope, with a result for each record.
 
-    A committed envelope is on disk on a majority of the nodes. With `batch_captures`, the receipt
-    of a capture or release covers only that record, as if it were alone in its envelope.
+    A committed envelope is on disk on a majority of the nodes. With `batch_captures` or
+    `batch_holds`, a receipt covers only its call's record, as if it were alone in its envelope.
 
     Attributes:
         envelope_id: The envelope's 16-byte ID.

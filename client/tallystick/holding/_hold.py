@@ -2,18 +2,26 @@
 
 `observe` accepts amounts, for flat holds. `observe_usage` accepts counts, for holds with a rate
 card, and prices them exactly as the ledger does.
+
+Invariants:
+
+1. Usage is recorded before the first `await`, so it is charged even if its caller is cancelled.
+2. A capture is sent only after the previous one has ended, even if that one's caller has gone.
+3. Extensions never wait for a capture, whose confirmation can take longer than the hold lasts.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from contextlib import suppress
+from functools import cached_property
+from typing import Final, Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
-from tallystick.base.hold_renewal import HoldRenewer
+from tallystick.base.hold_renewal import charging
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.base.refusal_details import format_amount
-from tallystick.building.draft import require_amount
+from tallystick.building.draft import build, require_amount
+from tallystick.building.hold_records import PricedCapture, ReserveRecord
 from tallystick.errors import (
     ConnectionFailed,
     FundsRefused,
@@ -25,39 +33,42 @@ from tallystick.errors import (
     Refused,
     TallystickError,
 )
-from tallystick.holding.pricing import HoldPricing
+from tallystick.holding._prices import ModelPrices, PriceCache
+from tallystick.holding._submissions import PayeeRecord, closes_hold, describe, require_served_usage
 from tallystick.holding.sizing import Sizing, WorstCase
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
-from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import NS_PER_S, HoldId, TimestampNs
-from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage
+from tallystick_ledger.ids import NO_ID, NS_PER_S, HoldId, TimestampNs
+from tallystick_ledger.records import (
+    Capture,
+    CaptureSource,
+    CardTerms,
+    Overrun,
+    Release,
+    ServedUsage,
+    SignedQuote,
+)
+from tallystick_ledger.state_rows import HoldRow
 
 # Asks the payer to extend a hold; the payer may refuse, or add less.
 AskPayer: TypeAlias = Callable[[HoldId, int], Awaitable[None]]
-
-
-@dataclass(frozen=True, slots=True)
-class _UnpricedUsage:
-    """Observed usage that has not been priced yet."""
-
-    usage: Usage
-    tier: str
-    region: str
-
-
-@dataclass(frozen=True, slots=True)
-class _PricedUsage:
-    usage: ServedUsage
-    amount: int
+# Waits for a capture or release that has been sent. It can be called again after a cancellation.
+AwaitReceipt: TypeAlias = Callable[[], Awaitable[Receipt]]
+WORST_CASE: Final = WorstCase()
 
 
 class HoldRecords(Protocol):
     """The operations of `client.holds` that a `Hold` needs."""
 
     _connection: Connection
+    _prices: PriceCache
+
+    def _send_for_hold(
+        self, record: PayeeRecord, payee: Signer, expires_at_ns: int
+    ) -> AwaitReceipt:
+        """Sends a capture or a release."""
 
     async def extend(
         self,
@@ -100,55 +111,49 @@ class Hold:
         life_s: The initial lifetime in seconds, which is also the length of each renewal.
     """
 
+    _sizing: Sizing = WORST_CASE
+    _source = CaptureSource.PROVIDER_REPORTED
+    _is_open = True
+    _is_cut = False
+    _observed = 0
+    _captured = 0
+    _unpriced_usage: tuple[Usage, str, str] | None = None  # with its tier and region
+    _priced_usage: tuple[int, bytes] | None = None  # the latest that is covered: cost, encoding
+    _captured_usage = b""
+    _capture_receipt: Receipt | None = None
+    _abandoned_capture: "asyncio.Task[Receipt] | None" = None
+    _growth_error: TallystickError | None = None
+
     def __init__(
         self,
         client: HoldRecords,
         hold: HoldId,
-        record: Reserve,
+        record: ReserveRecord,
         receipt: Receipt | None,
         *,
         payer: Signer | None,
         payee: Signer | None,
-        ask_payer: AskPayer | None = None,
-        tariff: HoldPricing | None = None,
     ) -> None:
-        """Wraps an existing hold. Use `client.holds.reserve` or `client.holds.serve`."""
+        """Wraps an existing hold. Use `client.holds.reserve` or `client.holds.accept`."""
         self.id = hold
-        self._record = record
         self.payer_account = record.payer_account
         self.payee_account = record.payee_account
-        self.maximum = int(record.maximum)
+        self.maximum = self._ceiling = record.maximum
         self.expires_at_ns = record.expires_at_ns
+        self._record = record
         self._receipt = receipt
-        self._is_mandated = record.is_mandated
+        self._created_at_ns = 0 if receipt is None else receipt.timestamp_ns
+        self._is_capped = record.terms is not None and record.terms.overrun is Overrun.CAP
         self._holds = client
         self._connection = client._connection  # noqa: SLF001 - its own part
         self._payer = payer
         self._payee = payee
-        self._ask_payer = ask_payer
-        self._tariff = tariff
-        self._sizing: Sizing = WorstCase()
-        self._ceiling = self.maximum
+        self._capture_lock = asyncio.Lock()
         self.life_s = self.left_s()
-        self._captured = 0
-        self._observed = 0
-        self._reading: _UnpricedUsage | None = None  # observed, and not priced yet
-        self._bill: _PricedUsage | None = None  # the latest bill that the hold covers
-        self._billed: _PricedUsage | None = None  # the latest captured bill
-        self._capture_receipt: Receipt | None = None
-        self._source = CaptureSource.PROVIDER_REPORTED
-        self._is_open = True
-        self._is_cut = False
-        self._refusal: TallystickError | None = None
-        self._turn = asyncio.Lock()  # serializes the caller's changes with renewals
-        self._renewer: HoldRenewer | None = None
 
-    @property
-    def _upkeep(self) -> HoldRenewer:
-        """Exists only from its first use until the hold closes, as it forms a reference cycle."""
-        if self._renewer is None:
-            self._renewer = HoldRenewer(self, self._connection.finisher)
-        return self._renewer
+    @cached_property
+    def _extension_lock(self) -> asyncio.Lock:
+        return asyncio.Lock()
 
     def sized_by(self, sizing: Sizing, ceiling: int) -> None:
         """Sets the sizing strategy that increases the hold, and the largest amount that the hold
@@ -236,26 +241,25 @@ class Hold:
                 "Cannot report usage with observe() on a cross-ledger hold.",
                 advice="The payee must call client.holds.capture(..., destination=, delivered=).",
             )
-        if self._tariff is not None:
+        if self._record.terms is not None:
             raise InvalidArgument(
                 "This hold is priced by a rate card, so it requires usage instead of an amount.",
                 advice="Call observe_usage(...), or capture(amount, usage=...).",
             )
-        if require_amount(amount) < self._captured and self.replayed and self._is_open:
+        amount = require_amount(amount)
+        if amount < self._captured and self.replayed and self._is_open:
             return  # an earlier attempt has paid for this much
         if amount < self._observed or not self._is_open:
             raise InvalidArgument(
                 "Cannot observe this amount: it is below the previous one (amounts are "
                 "cumulative), or the hold is already closed."
             )
-        self._observed = min(amount, self.maximum)  # charged even if this is cancelled below
-        self._source = source
-        self._ensure_capture()
+        self._begin_observing(source)
+        self._observed = min(amount, self.maximum)
         await self._reserve_for(amount)
         self._observed = min(amount, self.maximum)
         if amount > self.maximum:
-            self._is_cut = True
-            raise self._exhausted_error(self.maximum) from self._refusal
+            raise self._cut(self.maximum) from self._growth_error
 
     async def observe_usage(
         self,
@@ -287,7 +291,8 @@ class Hold:
                 tier or region (PRICE_NOT_AGREED). This usage will not be charged.
             HoldExpired: The hold has expired, so nothing more can be captured.
         """
-        if self._tariff is None or not any(self._tariff.card):
+        terms = self._record.terms
+        if terms is None or (terms.card == NO_ID and self._record.quote is None):
             raise InvalidArgument(
                 "Cannot price the usage: this hold is not priced by a rate card.",
                 advice="Call observe(amount). For a hold priced by a quote, pass "
@@ -296,97 +301,73 @@ class Hold:
         if not self._is_open:
             raise InvalidArgument("The hold is already closed.")
         counted = parse_usage(usage) if isinstance(usage, str) else usage
-        self._reading = _UnpricedUsage(
-            counted, tier, region
-        )  # charged even if this is cancelled below
+        self._begin_observing(source)
+        prices = self._holds._prices.get((terms.priced_by, terms.model))  # noqa: SLF001
+        if prices is None:
+            self._unpriced_usage = counted, tier, region
+            try:
+                prices = await self._read_prices(terms)
+            except ConnectionFailed as error:  # the card is fetched again when the hold closes
+                self._growth_error = error
+                return
+        self._unpriced_usage = None
+        priced = prices.price(counted, tier, region, terms, self._created_at_ns)
+        is_covered = self._store_priced(priced, terms)
+        if await self._reserve_for(priced[0]):
+            is_covered = self._store_priced(priced, terms)
+        if not is_covered:
+            raise self._cut(self._observed) from self._growth_error
+
+    def _begin_observing(self, source: CaptureSource) -> None:
+        """Ensures that usage is captured even if the hold's `with` statement never exits."""
         self._source = source
-        self._ensure_capture()
-        try:
-            bill = await self._price(self._tariff)
-        except ConnectionFailed as error:  # the card is fetched again when the hold closes
-            self._refusal = error
-            return
-        await self._reserve_for(bill.amount)
-        if not self._store_priced(bill, self._tariff):
-            self._is_cut = True
-            raise self._exhausted_error(self._observed) from self._refusal
+        if self._payee is not None:
+            self._connection.holds.renewer.record_use(self)
 
-    async def _price(self, tariff: HoldPricing) -> _PricedUsage:
-        """Prices the latest observed usage and, if the hold covers the cost, stores it for
-        capture.
-        """
-        reading = self._reading
-        if reading is None:
-            raise InvalidArgument(
-                "Cannot price the hold: no usage has been reported with observe()."
-            )
-        reader = self._payee or self._payer
+    async def _read_prices(self, terms: CardTerms) -> ModelPrices:
         card = await CardReader(self._connection).card_for_model(
-            tariff.card, tariff.model, reader, None, quote=tariff.quote
+            terms.priced_by, terms.model, self._payee or self._payer, None, quote=self._record.quote
         )
-        self._reading = None
-        served = card.served(tariff.model, reading.usage, reading.tier, reading.region)
-        if not tariff.permits(served):
-            place = " in ".join(filter(None, (reading.tier, reading.region)))
-            error = InvalidArgument(
-                f"The terms of this hold do not permit {place}.",
-                advice="List the allowed tiers and regions in the terms: card.terms(model, "
-                "tiers=[...]).",
-            )
-            error.code = Code.PRICE_NOT_AGREED.name
-            raise error
-        bill = _PricedUsage(served, card.price(tariff.model, served, tariff.since_ns))
-        self._store_priced(bill, tariff)
-        return bill
+        return self._holds._prices.add(terms, card)  # noqa: SLF001
 
-    def _store_priced(self, bill: _PricedUsage, tariff: HoldPricing) -> bool:
-        """Stores the priced usage for a later capture, or returns False if the hold cannot cover
-        the cost.
-        """
-        if bill.amount > self.maximum + tariff.debt_limit and not self._is_capped:
+    def _store_priced(self, priced: tuple[int, bytes], terms: CardTerms) -> bool:
+        """Stores priced usage for a later capture, or returns False if the hold is too small."""
+        amount, _ = priced
+        if amount > self.maximum + terms.debt_limit and not self._is_capped:
             return False
-        if bill.amount < self._captured and self.replayed:
+        if amount < self._captured and self.replayed:
             return True
-        self._bill = bill
-        self._observed = min(bill.amount, self.maximum) if self._is_capped else bill.amount
+        self._priced_usage = priced
+        self._observed = min(amount, self.maximum) if self._is_capped else amount
         return True
 
-    def _exhausted_error(self, pinned: int) -> HoldExhausted:
-        own = self._connection
-        return HoldExhausted(pinned, format_amount(pinned, self._record, own.ids, own.kept_cards))
+    def _cut(self, covered: int) -> HoldExhausted:
+        """Marks the stream as cut, and returns the error that ends it."""
+        self._is_cut = True
+        own, record = self._connection, self._record.to_record()
+        return HoldExhausted(covered, format_amount(covered, record, own.ids, own.card_cache))
 
-    @property
-    def _is_capped(self) -> bool:
-        return self._tariff is not None and self._tariff.overrun is Overrun.CAP
-
-    async def _reserve_for(self, amount: int) -> None:
-        """Increases or renews the hold to cover `amount`, and records any failure."""
-        more = self._sizing.more(amount, self.maximum, self._ceiling)
+    async def _reserve_for(self, amount: int) -> bool:
+        """Increases or renews the hold to cover `amount`, and returns whether it has grown."""
+        before = self.maximum
+        more = self._sizing.more(amount, before, self._ceiling)
         try:
-            if more and (self._refusal is None or amount > self.maximum):
-                self._refusal = None
+            if more and (self._growth_error is None or amount > before):
+                self._growth_error = None
                 await self._grow(more)
-            elif self._is_half_over():
+            elif self._is_renewal_due():
                 await self._grow(0)
         except (FundsRefused, ConnectionFailed, OutcomeUnknown, Refused) as error:
-            self._refusal = error
-
-    def _ensure_capture(self) -> None:
-        """Ensures that observed usage is captured even if the hold's `with` statement never
-        exits.
-        """
-        if self._payee is not None:
-            self._connection.finisher.track_hold(self)
-            self._upkeep.record_use()
+            self._growth_error = error
+        return self.maximum > before
 
     def keep_open(self) -> None:
         """Starts renewing the hold automatically, if this process is the payer."""
-        if self._ask_payer is None and self._record.destination is None:
-            self._connection.finisher.track_hold(self)
-            self._upkeep.keep()
+        if self._is_open and self._record.destination is None:
+            self._connection.holds.renewer.renew(self)
 
     def left_s(self) -> float:
-        return (self.expires_at_ns - self._connection.time_in(0)) / NS_PER_S
+        return (self.expires_at_ns - self._connection.ledger_time.now_ns()) / NS_PER_S
 
     async def prolong(self) -> None:
         """Extends the hold to expire one full lifetime from now."""
@@ -395,24 +376,15 @@ class Hold:
     async def charge_so_far(self) -> None:
         """Captures the usage observed so far, if the payee's key is available."""
         if self._payee is not None:
-            async with self._turn:
-                if self._is_open:
-                    await self._charge(final=False)
+            async with self._capture_lock:
+                await self._catch_up()
+                if self._is_open and (record := self._next_capture(final=False)):
+                    await self._settle(record, self._payee)
 
     async def _grow(self, additional: int) -> None:
-        """Increases the hold, either directly or by asking the payer."""
-        if self._ask_payer is None:
-            expires_in_s = self.life_s if self._is_half_over() else None
-            await self.extend(additional, expires_in_s=expires_in_s)
-        else:
-            await self._ask_payer(self.id, additional)
-            reader = self._signer_or_payee(None)
-            row, _ = await CardReader(self._connection).hold_with_terms(self.id, reader, None)
-            self.maximum, self.expires_at_ns = int(row.maximum), row.expires_at_ns
+        await self.extend(additional, expires_in_s=self.life_s if self._is_renewal_due() else None)
 
-    def _is_half_over(self) -> bool:
-        if self._ask_payer is not None:
-            return False  # renewal is up to the payer
+    def _is_renewal_due(self) -> bool:
         return self.left_s() < self.life_s / 2
 
     async def extend(self, additional: int = 0, *, expires_in_s: float | None = None) -> Receipt:
@@ -424,7 +396,8 @@ class Hold:
             additional: The amount to add, in minor units. May be 0.
             expires_in_s: The new expiry in seconds from now, or None to keep the current one.
         """
-        async with self._turn:
+        additional = require_amount(additional)
+        async with self._extension_lock:
             expires_at_ns = self.expires_at_ns
             if expires_in_s is not None:
                 expires_at_ns = self._connection.time_in(expires_in_s)
@@ -432,7 +405,7 @@ class Hold:
                 self.id,
                 additional,
                 expires_at_ns=expires_at_ns,
-                under_mandate=self._is_mandated,
+                under_mandate=self._record.mandate != NO_ID,
                 signer=self._payer,
             )
             self.maximum += additional
@@ -460,27 +433,25 @@ class Hold:
             signer: The payee's signer. Defaults to the `payee` passed to `reserve`.
         """
         payee = self._signer_or_payee(signer)
-        async with self._turn:
+        amount, usage = require_amount(amount), require_served_usage(usage)
+        record = build(Capture, self.id, amount, source, final, usage=usage)
+        async with self._capture_lock:
+            await self._wait_for_abandoned_capture()
             self._source = source
-            return await self._capture(amount, usage, payee, final=final)
-
-    async def _capture(
-        self, amount: int, usage: ServedUsage | None, payee: Signer, *, final: bool
-    ) -> Receipt:
-        receipt = await self._holds.capture(
-            self.id, amount, final=final, source=self._source, usage=usage, signer=payee
-        )
-        self._captured = min(amount, self.maximum) if self._is_capped else amount
-        self._capture_receipt = receipt
-        if final:
-            self._on_closed()
-        return receipt
+            return await self._settle(record, payee)
 
     async def release(self, *, signer: Signer | None = None) -> Receipt:
         """Closes the hold and returns the uncaptured funds to the payer."""
-        receipt = await self._holds.release(self.id, signer=self._signer_or_payee(signer))
-        self._on_closed()
-        return receipt
+        payee = self._signer_or_payee(signer)
+        if self._capture_lock.locked() or self._abandoned_capture:
+            work = self._release_after_captures(payee)
+            return await self._connection.background_tasks.run_shielded(work, "Releasing a hold")
+        return await self._release_after_captures(payee)
+
+    async def _release_after_captures(self, payee: Signer) -> Receipt:
+        async with self._capture_lock:
+            await self._wait_for_abandoned_capture()
+            return await self._settle(Release(self.id), payee)
 
     async def end(self, *, is_complete: bool = True) -> Receipt | None:
         """Captures observed usage and releases the rest, if the payee's key is available.
@@ -500,47 +471,79 @@ class Hold:
         """
         if is_complete and not self._is_cut and self._observed:
             self._sizing.learn(self.payee_account, self._observed)
-            self._sizing = WorstCase()  # so that a second call does not record the cost again
-        self._stop_renewing()
-        async with self._turn:
-            if not self._is_open or self._payee is None or self._record.destination is not None:
-                self._connection.finisher.charged(self)
-                return self._capture_receipt
-            try:
-                if not await self._charge(final=True):
-                    await self.release()
-            except HoldExpired:
-                self._on_closed()  # expiry released the rest, which is fine unless usage was lost
-                if self._observed > self._captured:
-                    raise
+            self._sizing = WORST_CASE  # so that a second call does not record the cost again
+        if self._payee is None or self._record.destination is not None:
+            self._connection.holds.renewer.forget(self)
             return self._capture_receipt
+        try:
+            async with self._capture_lock:
+                if self._abandoned_capture or self._unpriced_usage:
+                    await self._catch_up()
+                if self._is_open:
+                    record = self._next_capture(final=True) or Release(self.id)
+                    await self._settle(record, self._payee)
+        except HoldExpired:
+            self._on_closed()  # expiry released the rest, which is fine unless usage was lost
+            if self._observed > self._captured:
+                raise
+        except (Exception, asyncio.CancelledError):
+            self._connection.holds.renewer.stop_renewing(self)
+            raise
+        return self._capture_receipt
 
-    async def _charge(self, *, final: bool) -> bool:
-        """Captures any new usage, and returns whether there was any."""
-        if self._reading is not None and self._tariff is not None:
-            await self._price(self._tariff)
-        bill = self._bill
-        if bill is not None and bill != self._billed:
-            if final or bill.amount:
-                await self._capture(
-                    bill.amount, bill.usage, self._signer_or_payee(None), final=final
-                )
-                self._billed = bill
-            return True
-        if bill is None and self._observed > self._captured:
-            await self._capture(self._observed, None, self._signer_or_payee(None), final=final)
-            return True
-        return False
+    async def _wait_for_abandoned_capture(self) -> None:
+        if self._abandoned_capture is not None and not self._abandoned_capture.done():
+            await asyncio.wait([self._abandoned_capture])
+        self._abandoned_capture = None
+
+    async def _catch_up(self) -> None:
+        """Finishes the capture and the pricing that interrupted calls have left."""
+        await self._wait_for_abandoned_capture()
+        terms = self._record.terms
+        if self._is_open and self._unpriced_usage and terms is not None:
+            prices = await self._read_prices(terms)
+            unpriced, self._unpriced_usage = self._unpriced_usage, None
+            if unpriced:  # or `observe_usage` has priced it meanwhile
+                self._store_priced(prices.price(*unpriced, terms, self._created_at_ns), terms)
+
+    def _next_capture(self, *, final: bool) -> Capture | PricedCapture | None:
+        """Returns the capture of the observed usage, or None if there is nothing new."""
+        if self._priced_usage is not None:
+            amount, usage = self._priced_usage
+            if usage != self._captured_usage and (final or amount):
+                return PricedCapture(self.id, amount, self._source, final, usage)
+        elif self._observed > self._captured:
+            return build(Capture, self.id, self._observed, self._source, final)
+        return None
+
+    async def _settle(self, record: PayeeRecord, payee: Signer) -> Receipt:
+        """Sends a capture or a release. If the caller is cancelled, a task awaits the receipt."""
+        receipt = self._holds._send_for_hold(record, payee, self.expires_at_ns)  # noqa: SLF001
+        try:
+            return self._on_settled(record, await receipt())
+        except asyncio.CancelledError:
+            work = self._finish_abandoned(record, receipt)
+            self._abandoned_capture = self._connection.background_tasks.start(
+                work, describe(record)
+            )
+            raise
+
+    async def _finish_abandoned(self, record: PayeeRecord, receipt: AwaitReceipt) -> Receipt:
+        return self._on_settled(record, await receipt())
+
+    def _on_settled(self, record: PayeeRecord, receipt: Receipt) -> Receipt:
+        if isinstance(record, PricedCapture):
+            self._captured_usage = record.usage
+        if not isinstance(record, Release):
+            self._captured = min(record.amount, self.maximum) if self._is_capped else record.amount
+            self._capture_receipt = receipt
+        if closes_hold(record):
+            self._on_closed()
+        return receipt
 
     def _on_closed(self) -> None:
         self._is_open = False
-        self._connection.finisher.charged(self)
-        self._stop_renewing()
-        self._renewer = None
-
-    def _stop_renewing(self) -> None:
-        if self._renewer is not None:
-            self._renewer.stop()
+        self._connection.holds.renewer.forget(self)
 
     def _signer_or_payee(self, signer: Signer | None) -> Signer:
         chosen = signer or self._payee
@@ -551,3 +554,48 @@ class Hold:
                 "expire.",
             )
         return chosen
+
+
+class ServedHold(Hold):
+    """The payee's handle to a hold that its payer has placed, and that only the payer extends."""
+
+    def __init__(
+        self,
+        client: HoldRecords,
+        row: HoldRow,
+        terms: CardTerms | None,
+        payee: Signer,
+        *,
+        quote: SignedQuote | None = None,
+        ask_payer: AskPayer | None = None,
+    ) -> None:
+        accounts = row.payer_account, row.payee_account
+        record = ReserveRecord(*accounts, row.maximum, row.expires_at_ns, terms=terms, quote=quote)
+        super().__init__(client, row.hold, record, None, payer=None, payee=payee)
+        self._created_at_ns = row.created_at_ns
+        self._ask_payer = ask_payer
+        self.captured_before(row.captured)
+
+    def keep_open(self) -> None:
+        """Does nothing, because renewal is up to the payer."""
+
+    def _is_renewal_due(self) -> bool:
+        return False
+
+    async def _grow(self, additional: int) -> None:
+        if self._ask_payer is not None:
+            await self._ask_payer(self.id, additional)
+        row, _ = await CardReader(self._connection).hold_with_terms(self.id, self._payee, None)
+        self.maximum, self.expires_at_ns = row.maximum, row.expires_at_ns
+
+
+def end_in_background(hold: Hold, *, is_complete: bool = False) -> None:
+    """Has a task end the hold. Any thread may call this, also from the garbage collector."""
+    connection = hold._connection  # noqa: SLF001 - of this module
+
+    def start() -> None:
+        connection.background_tasks.start(hold.end(is_complete=is_complete), charging(hold.id))
+
+    if connection.loop is not None:
+        with suppress(RuntimeError):  # the loop is closed
+            connection.loop.call_soon_threadsafe(start)

@@ -1,25 +1,37 @@
 """The blocking version of `Hold`."""
 
+import atexit
+import os
+import sys
 from collections.abc import Callable
 from functools import wraps
 from types import TracebackType
-from typing import Concatenate, ParamSpec, Self, TypeVar
+from typing import Concatenate, Final, ParamSpec, Self, TypeVar
+from weakref import WeakKeyDictionary
 
+from tallystick import limits
 from tallystick.base.blocking_calls import (
     Blocking,
     as_coroutine,
     background_loop,
+    is_background_loop,
     run,
     set_return_type,
     waits,
 )
+from tallystick.base.hold_renewal import charging
 from tallystick.errors import TallystickError
+from tallystick.holding._hold import end_in_background
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.results import Receipt
+from tallystick.transport.background_tasks import BackgroundTasks
+from tallystick.transport.finalization import is_collecting
 from tallystick_ledger.ids import HoldId, TimestampNs
 
 _Twin_co = TypeVar("_Twin_co", covariant=True)
 _P = ParamSpec("_P")
+# The holds whose `with` block has not waited for their end, with the process that entered it.
+_ENTERED: Final[WeakKeyDictionary[Hold, int]] = WeakKeyDictionary()
 
 
 class BlockingHold(Blocking[Hold]):
@@ -97,6 +109,7 @@ class BlockingHold(Blocking[Hold]):
 
     def __enter__(self) -> Self:
         """Starts renewing the hold automatically."""
+        _ENTERED[self._twin] = os.getpid()
         background_loop().call_soon_threadsafe(self._twin.keep_open)
         return self
 
@@ -107,6 +120,14 @@ class BlockingHold(Blocking[Hold]):
         traceback: TracebackType | None,
     ) -> None:
         """Captures observed usage and releases the rest, if the payee's key is available."""
+        hold = self._twin
+        is_inherited = _ENTERED.get(hold, os.getpid()) != os.getpid()
+        if sys.is_finalizing() or (kind is GeneratorExit and is_inherited):
+            return
+        if is_background_loop() or (kind is GeneratorExit and is_collecting()):
+            end_in_background(hold, is_complete=error is None)  # waiting here could deadlock
+            return
+        _ENTERED.pop(hold, None)
         if isinstance(error, TallystickError):
             error.retryable = False  # repeating the block would charge a second hold
         try:
@@ -116,6 +137,22 @@ class BlockingHold(Blocking[Hold]):
                 problem.retryable = False
                 raise
             error.add_note(f"Failed to capture hold {self.id.hex()}: {problem}")
+
+
+@atexit.register
+def _end_entered_holds() -> None:
+    """Ends the blocks that the garbage collector would exit after the event loop has stopped."""
+    entered = _ENTERED.copy().items()
+    holds = [hold for hold, process_id in entered if process_id == os.getpid() and hold.is_open]
+
+    async def end_all() -> None:
+        tasks = BackgroundTasks()
+        for hold in holds:
+            tasks.start(hold.end(is_complete=False), charging(hold.id))
+        await tasks.close(limits.CLOSE_TIMEOUT_S)
+
+    if holds:
+        run(end_all())
 
 
 def opens(

@@ -12,11 +12,12 @@ from collections.abc import Callable, Coroutine, Generator
 from types import TracebackType
 from typing import Any
 
-from tallystick.errors import (
-    TallystickError,
-)
-from tallystick.holding._hold import AskPayer, Hold, HoldRecords
+from tallystick.base.hold_renewal import charging
+from tallystick.errors import TallystickError
+from tallystick.holding._hold import AskPayer, Hold, HoldRecords, end_in_background
 from tallystick.transport.background_tasks import BackgroundTasks, log_failure
+from tallystick.transport.finalization import is_collecting
+from tallystick.transport.fork_safety import process_id, running_loop
 
 __all__ = ["AskPayer", "Hold", "HoldRecords", "Reservation"]
 
@@ -27,22 +28,24 @@ class Reservation:
     """
 
     def __init__(
-        self,
-        opened: Callable[[], Coroutine[Any, Any, Hold]],
-        finisher: BackgroundTasks | None = None,
+        self, open_hold: Callable[[], Coroutine[Any, Any, Hold]], background_tasks: BackgroundTasks
     ) -> None:
-        self._opened = opened
-        self._finisher = BackgroundTasks() if finisher is None else finisher
+        self._open_hold = open_hold
+        self._background_tasks = background_tasks
         self._hold: Hold | None = None
+        self._process_id = process_id()
 
     def __await__(self) -> Generator[Any, None, Hold]:
-        return self._open().__await__()
+        if self._hold is None:
+            self._hold = yield from self._open_hold().__await__()
+        return self._hold
 
     async def __aenter__(self) -> Hold:
         """Places the hold and starts renewing it automatically."""
-        hold = await self._open()
-        hold.keep_open()
-        return hold
+        if self._hold is None:
+            self._hold = await self._open_hold()
+        self._hold.keep_open()
+        return self._hold
 
     async def __aexit__(
         self,
@@ -51,39 +54,24 @@ class Reservation:
         traceback: TracebackType | None,
     ) -> None:
         """Captures the observed usage and closes the hold, even if the task is cancelled."""
-        if self._hold is None:
+        hold = self._hold
+        if hold is None or (kind is GeneratorExit and self._process_id != process_id()):
+            return
+        if kind is GeneratorExit and (running_loop() is None or is_collecting()):
+            end_in_background(hold)  # a coroutine that is being destroyed cannot wait
             return
         if isinstance(error, TallystickError):
             error.retryable = False  # repeating the block would charge a second hold
-        what = f"Charging the hold {self._hold.id.hex()}"
         try:
-            await self._finisher.run_shielded(self._hold.end(is_complete=error is None), what)
+            await hold.end(is_complete=error is None)
+        except asyncio.CancelledError:
+            self._background_tasks.start(hold.end(is_complete=False), charging(hold.id))
+            raise
         except TallystickError as problem:
             if error is None:
                 problem.retryable = False
                 raise
-            error.add_note(f"Failed to capture hold {self._hold.id.hex()}: {problem}")
+            error.add_note(f"Failed to capture hold {hold.id.hex()}: {problem}")
             # notes on CancelledError or GeneratorExit are never shown
             if not isinstance(error, Exception):
-                log_failure(what, problem)
-
-    async def _open(self) -> Hold:
-        if self._hold is None:
-            opening, finished = self._finisher.spawn_shielded(self._opened())
-            try:
-                await finished
-            except asyncio.CancelledError:
-                self._finisher.start(_release_abandoned_hold(opening), "Releasing a hold")
-                raise
-            self._hold = opening.result()
-        return self._hold
-
-
-async def _release_abandoned_hold(opening: "asyncio.Task[Hold]") -> None:
-    """Releases a hold whose caller was cancelled while it was being placed.
-
-    A replayed hold stays open, because the caller that placed it may still be using it.
-    """
-    await asyncio.wait([opening])
-    if not opening.cancelled() and opening.exception() is None and not opening.result().replayed:
-        await opening.result().end(is_complete=False)
+                log_failure(charging(hold.id), problem)

@@ -123,7 +123,7 @@ class MembershipTracker:
             )
         return self._known
 
-    def refresh_if_due(self, finisher: BackgroundTasks) -> None:
+    def refresh_if_due(self, background_tasks: BackgroundTasks) -> None:
         """Starts a background refresh of the membership if one is due."""
         if self._path is None and not self._pool.has_news:
             return
@@ -138,10 +138,10 @@ class MembershipTracker:
                 is_quick=is_first and not self._pool.has_news, is_periodic=is_due and not is_first
             )
             self._looked_s, self._pool.has_news = now_s, False
-            finisher.start(refresh, "Refreshing the membership")
+            background_tasks.start(refresh, "Refreshing the membership")
 
     def reload_after_failures(
-        self, read_endpoints: Callable[[], Sequence[str]], finisher: BackgroundTasks
+        self, read_endpoints: Callable[[], Sequence[str]], background_tasks: BackgroundTasks
     ) -> None:
         """From now on, looks for new nodes in the profile and in the cache when a node fails."""
 
@@ -149,7 +149,7 @@ class MembershipTracker:
             now_s = asyncio.get_running_loop().time()
             if now_s - self._reloaded_s >= limits.RELOAD_PROFILE_EVERY_S:
                 self._reloaded_s = now_s
-                finisher.start(self._reload(read_endpoints), "Reading the profile again")
+                background_tasks.start(self._reload(read_endpoints), "Reading the profile again")
 
         self._pool.on_node_failure = start_reload
 
@@ -163,13 +163,13 @@ class MembershipTracker:
                     self._known = _MembershipUpdate(file, history)
                     self._prefer()
 
-    def start_ca_search(self, finisher: BackgroundTasks) -> None:
+    def start_ca_search(self, background_tasks: BackgroundTasks) -> None:
         """Starts a background search for a new CA after a failed handshake, if one is due."""
         now_s = asyncio.get_running_loop().time()
         is_due = now_s - self._fetched_s >= limits.UNVERIFIED_FETCH_EVERY_S
         if is_due and self._known is not None:
             self._fetched_s = now_s
-            finisher.start(self._discover_ca(), "Looking for a new CA")
+            background_tasks.start(self._discover_ca(), "Looking for a new CA")
 
     async def _discover_ca(self) -> None:
         """Asks every address for the history, and adopts the longest if the rest are its start."""

@@ -19,7 +19,7 @@ Two facts are encoded as names, because a card has no field for them:
     async with client.holds.reserve(mine, theirs, best.amount, terms=best.terms()) as hold: ...
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -104,6 +104,9 @@ class ListedCard:
         default_factory=dict, init=False, repr=False, compare=False
     )
     _model_ids: dict[str, NameId] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+    _terms: dict[Hashable, CardTerms] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
 
@@ -259,6 +262,10 @@ class ListedCard:
             InvalidArgument: The model is not on the card.
             Unpriced: A tier or region is not on the card.
         """
+        is_plain = usage is None and end_user is NO_ID and tiers == regions == () and not debt_limit
+        key = model, overrun
+        if is_plain and key in self._terms:
+            return self._terms[key]
         model = self._model_id(model)
         wanted = each_text(tiers) or ([] if usage is not None else [STANDARD])
         by_tier = [self._tier_id(model, tier) for tier in wanted]
@@ -266,7 +273,7 @@ class ListedCard:
         if usage is not None:
             by_tier.append(usage.tier)
             by_region.append(usage.region)
-        return CardTerms(
+        terms = CardTerms(
             self.row.card,
             model,
             _sorted_specific_names(by_tier),
@@ -275,6 +282,9 @@ class ListedCard:
             overrun,
             debt_limit,
         )
+        if is_plain:
+            self._terms[key] = terms
+        return terms
 
     def _model_id(self, model: NameId | str) -> NameId:
         if not isinstance(model, str):

@@ -112,7 +112,12 @@ class Confirmer:
         self._asked_time_s = -math.inf
         self.time_ns = 0
 
-    def is_news(self, node_ns: int) -> bool:
+    def ledger_now_ns(self) -> int:
+        """Returns local time, or the confirmed log time if the ledger is slightly ahead."""
+        now_ns = self._clock_ns()
+        return self.time_ns if now_ns < self.time_ns < now_ns + limits.MAX_AHEAD_NS else now_ns
+
+    def is_ahead(self, node_ns: int) -> bool:
         """Whether a node's time is well ahead of both the local clock and the last confirmed log
         time.
         """
@@ -122,7 +127,7 @@ class Confirmer:
     async def observe_time(self, node_ns: int) -> None:
         """Refreshes the confirmed log time if a node reports a later time and a refresh is due."""
         now_s = asyncio.get_running_loop().time()
-        if self.is_news(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
+        if self.is_ahead(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
             self._asked_time_s = now_s
             await self.refresh_time()
 

@@ -8,7 +8,6 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.keys.keyfile import Signer
-from tallystick.resources._replayed_holds import HoldRequest
 from tallystick.resources.accounts import Accounts
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import AccountId
@@ -22,15 +21,15 @@ class DefaultPayee:
         self._is_own: dict[AccountId, bool] = {}
         self._denied_until_s = -math.inf  # in event loop time
 
-    async def find(self, request: HoldRequest, time: TimeLeft) -> Signer | None:
+    async def find(self, payer: Signer | None, account: AccountId, time: TimeLeft) -> Signer | None:
         """Returns the default signer if another principal places this hold for it."""
         try:
             default = self._connection.signers.own
         except ConfigurationError:
             return None
-        if not isinstance(request.signer, Signer) or request.signer.principal == default.principal:
+        if not isinstance(payer, Signer) or payer.principal == default.principal:
             return None
-        return default if await self._owns(default, request.worst.payee_account, time) else None
+        return default if await self._owns(default, account, time) else None
 
     async def _owns(self, signer: Signer, account: AccountId, time: TimeLeft) -> bool:
         if account in self._is_own:

@@ -155,7 +155,7 @@ class Cards(Resource):
             Unpriced: None of the provider's cards in effect includes the model.
         """
         whose = self._ids.principal(owner)
-        kept, at_ns = self._connection.kept_cards, self._connection.time_in(0)
+        kept, at_ns = self._connection.card_cache, self._connection.time_in(0)
         found = kept.current_card(whose, model, self._connection.environment.now_ns())
         if found is not None and found.row.is_effective(at_ns):
             return found
@@ -172,7 +172,7 @@ class Cards(Resource):
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> ListedCard:
-        kept, at_ns = self._connection.kept_cards, self._connection.time_in(0)
+        kept, at_ns = self._connection.card_cache, self._connection.time_in(0)
         ids = [NameId(model)] if isinstance(model, bytes) else []
         if isinstance(model, str):
             named = await self._names.find(

@@ -15,11 +15,12 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 |---|---|---|---|
 | a gateway with both keys | payer's SPEND | payee's METER | extends, and captures at the end |
 | the payer alone | payer | - | extends; the payee captures, or the hold expires |
-| the payee alone: `client.holds.serve` | - | payee | asks the payer to extend; captures |
+| the payee alone: `client.holds.accept` | - | payee | checks the payer's hold; captures |
 | the payee alone, with `mandate=` | payee's METER | - | extends, and captures at the end |
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+import asyncio
+from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -27,40 +28,44 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.base.connection import Connection
+from tallystick.base.hold_renewal import charging
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.base.repeated_requests import check_replay
-from tallystick.building.draft import Draft, build, require_amount
+from tallystick.building.draft import build, require_amount
+from tallystick.building.hold_records import NO_MANDATE, PricedCapture, ReserveRecord
 from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
 from tallystick.errors import (
-    InsufficientFunds,
     InvalidArgument,
     LookupFailed,
-    PayeeOverloaded,
     ProtocolError,
-    ReferenceUsed,
 )
-from tallystick.holding.pricing import Priced, mandated, tariff_of
+from tallystick.holding._hold import WORST_CASE, AwaitReceipt, ServedHold
+from tallystick.holding._prices import PriceCache
+from tallystick.holding._submissions import PayeeRecord, Settlement, describe, require_served_usage
+from tallystick.holding.pricing import Priced, mandated
 from tallystick.holding.reservation import AskPayer, Hold, Reservation
-from tallystick.holding.sizing import Sizing, WorstCase
+from tallystick.holding.sizing import Sizing
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading import open_holds
 from tallystick.resources._default_payee import DefaultPayee
-from tallystick.resources._replayed_holds import HoldRequest
+from tallystick.resources._hold_acceptance import AcceptRequest, ClaimHold
+from tallystick.resources._hold_requests import HoldRequest
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History
 from tallystick.resources.rows import read_pages
 from tallystick.results import Receipt
-from tallystick.transport.retry import TimeLeft
+from tallystick.transport.retry import NO_DEADLINE, TimeLeft
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
     CardId,
     HoldId,
     MandateId,
+    QuoteId,
     TimestampNs,
 )
 from tallystick_ledger.records import (
@@ -71,7 +76,6 @@ from tallystick_ledger.records import (
     Extend,
     Overrun,
     Release,
-    Reserve,
     ReserveMode,
     ServedUsage,
 )
@@ -82,7 +86,6 @@ from tallystick_proto.v1 import ledger_pb2
 DEFAULT_HOLD_S: Final = 60.0
 _UNKNOWN_TIME = TimestampNs(0)
 _SAME_EXPIRY = TimestampNs(0)
-_NO_MANDATE = MandateId(NO_ID)
 
 
 # The allowance for the local clock being ahead of log time when computing a hold's maximum age.
@@ -94,8 +97,9 @@ class Holds(Resource):
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
-        self._catalogue = CardReader(connection)
+        self._card_reader = CardReader(connection)
         self._default_payee = DefaultPayee(connection)
+        self._prices = PriceCache()
 
     def reserve(
         self,
@@ -113,7 +117,7 @@ class Holds(Resource):
         payee: Signer | None = None,
         terms: CardTerms | None = None,
         quote: Quote | None = None,
-        mandate: MandateId | str = _NO_MANDATE,
+        mandate: MandateId | str = NO_MANDATE,
         destination: Destination | None = None,
         note_id: Callable[[HoldId], None] | None = None,
         signer: Signer | None = None,
@@ -174,19 +178,17 @@ class Holds(Resource):
         check_replay(replay=replay, unique=unique)
         mandate = self._ids.plain(MandateId, mandate)
         if mandate != NO_ID:
-            terms = mandated(terms, mandate)
+            terms = terms or mandated(terms, mandate)  # which explains that they are required
             payee = payee or signer or self._connection.signers.default
+        elif terms is not None:
+            mandate = terms.mandate
         if destination is not None and sizing is not None:
             raise InvalidArgument(
                 "sizing cannot be used with a destination, because a cross-ledger hold cannot grow."
             )
-        payer_account = self._ids.account(payer_account)
-        payee_account = self._ids.account(payee_account)
-        life_s = expires_in_s if expires_at_ns is None else None
-        record = build(
-            Reserve,
-            payer_account,
-            payee_account,
+        record = ReserveRecord(
+            self._ids.account(payer_account),
+            self._ids.account(payee_account),
             require_amount(maximum),
             expires_at_ns or _UNKNOWN_TIME,
             reference_number(reference),
@@ -194,87 +196,81 @@ class Holds(Resource):
             terms,
             None if quote is None else quote.signed,
             destination,
+            mandate,
         )
-        pin, chosen = partial(self._add_reserve, record, life_s, note_id), sizing or WorstCase()
-        is_sized = not isinstance(chosen, WorstCase)
-        request = HoldRequest(record, reference, replay, is_sized, signer, note_id)
-        place = partial(self._reserve, request, pin, chosen, payee, valid_for_s)
-        return Reservation(
-            partial(self._admit, request, place, payee, deadline_s), self._connection.finisher
+        record.check()
+        request = HoldRequest(
+            self,
+            self._connection,
+            self._default_payee,
+            record,
+            record.maximum,
+            expires_in_s if expires_at_ns is None else None,
+            reference,
+            replay,
+            sizing or WORST_CASE,
+            signer,
+            payee,
+            note_id,
+            valid_for_s,
+            deadline_s,
         )
+        return Reservation(request.open, self._connection.background_tasks)
 
-    async def _admit(
+    def accept(
         self,
-        request: HoldRequest,
-        place: Callable[[TimeLeft], Awaitable[Hold]],
-        payee: Signer | None,
-        deadline_s: float | None,
-    ) -> Hold:
-        """Calls `place`, unless the payee's quotas would not cover the hold's capture."""
-        time = TimeLeft(deadline_s)
-        payee = payee or await self._default_payee.find(request, time)
-        if not isinstance(payee, Signer):
-            return await place(time)
-        try:
-            return await self._connection.hold_admission.admit(payee, partial(place, time), time)
-        except PayeeOverloaded:
-            if not await request.is_replay(self._connection, time.left_s):
-                raise
-        return await place(time)  # which returns the existing hold
+        hold: HoldId | str,
+        *,
+        payer_account: AccountId | str,
+        payee_account: AccountId | str,
+        terms: CardTerms | None,
+        min_amount: int,
+        duration_s: float,
+        claim: ClaimHold | None = None,
+        quote: Quote | None = None,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> "Reservation":
+        """Checks a hold that a caller has placed, and takes it for one call, as the payee.
 
-    async def _reserve(
-        self,
-        request: HoldRequest,
-        pin: Callable[[int, Draft], tuple[HoldId, Reserve]],
-        sizing: Sizing,
-        payee: Signer | None,
-        valid_for_s: float | None,
-        time: TimeLeft,
-    ) -> "Hold":
-        """Places the hold, retrying with smaller amounts if funds are insufficient."""
-        worst, signer = request.worst, request.signer
+        Use the result like that of `reserve`. Only `hold` may come from the caller. Observe usage
+        before you send it: that raises `HoldExhausted` if the money runs out, and five seconds
+        before the hold expires.
 
-        def wrap(hold_id: HoldId, record: Reserve, receipt: Receipt) -> Hold:
-            tariff = None if worst.terms is None else tariff_of(worst.terms, receipt.timestamp_ns)
-            if tariff is not None and worst.quote is not None:
-                tariff = replace(tariff, card=CardId(worst.quote.quote_id), quote=worst.quote)
-            hold = Hold(self, hold_id, record, receipt, payer=signer, payee=payee, tariff=tariff)
-            hold.sized_by(sizing, worst.maximum)
-            return hold
+        Args:
+            hold: The hold's ID, as sent by the caller.
+            payer_account: The account of the caller whom you have authenticated.
+            payee_account: Your account.
+            terms: The terms that you have offered, or None for a flat hold. They must be equal.
+            min_amount: The call's highest possible cost, in minor units.
+            duration_s: The call's longest duration. The hold must last five seconds longer.
+            claim: Makes a hold single-use among several processes, and across restarts.
+                `claim(hold_id, keep_s)` must atomically store the ID for `keep_s` seconds, and
+                return whether it was new. It may be async. By default, only this process remembers.
+            quote: The quote that `terms` refers to.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds for reading the hold.
 
-        size = sizing.first(worst.payee_account, worst.maximum)
-        while True:
-            try:
-                made, receipt = await self._connection.make(
-                    partial(pin, size), signer, time.left_s, valid_for_s=valid_for_s
-                )
-            except ReferenceUsed as error:
-                return await request.first_hold(self._connection, error, wrap, time.left_s)
-            except InsufficientFunds:
-                size = sizing.smaller(size)
-                if not size or time.is_over:
-                    raise
-                continue
-            return wrap(*made, receipt)
-
-    def _add_reserve(
-        self,
-        worst: Reserve,
-        life_s: float | None,
-        note_id: Callable[[HoldId], None] | None,
-        size: int,
-        draft: Draft,
-    ) -> tuple[HoldId, Reserve]:
-        """Adds a RESERVE record for `size` to a draft, and returns the hold's ID and that record.
-
-        `life_s` is counted from when the draft is built.
+        Raises:
+            HoldNotAccepted: The hold fails a check, has been used, or is under a mandate.
+            PayeeOverloaded: The payee's quotas would not cover the capture. Do not serve yet.
+            AccessDenied, ConnectionFailed, ProtocolError: The read failed.
         """
-        expiry_ns = worst.expires_at_ns if life_s is None else self._connection.time_in(life_s)
-        record = build(replace, worst, maximum=size, expires_at_ns=expiry_ns)
-        hold = HoldId(draft.add_creating(record))
-        if note_id is not None:
-            note_id(hold)
-        return hold, record
+        request = AcceptRequest(
+            self,
+            self._connection,
+            hold,
+            self._ids.account(payer_account),
+            self._ids.account(payee_account),
+            terms,
+            None if quote is None else quote.signed,
+            require_amount(min_amount),
+            duration_s,
+            claim,
+            self._connection.signers.get(signer),
+            deadline_s,
+        )
+        return Reservation(request.open, self._connection.background_tasks)
 
     def serve(
         self,
@@ -287,6 +283,9 @@ class Holds(Resource):
         deadline_s: float | None = None,
     ) -> "Reservation":
         """Returns the payee's handle to a hold that the payer placed in another process.
+
+        This trusts the payer: it checks neither the hold's accounts, terms, amount and expiry, nor
+        whether another call uses it. For a customer's hold, use `accept`.
 
         Use the result like that of `reserve`. When `observe` needs more funds, it calls
         `ask_payer`, and then rereads the hold from the ledger instead of trusting the payer. Only
@@ -308,48 +307,35 @@ class Holds(Resource):
         """
         hold = self._ids.plain(HoldId, hold)
         payee = self._connection.signers.default if signer is None else signer
-        opened = partial(self._serve, hold, ceiling, sizing, ask_payer, payee, deadline_s)
-        return Reservation(opened, self._connection.finisher)
+        tasks = self._connection.background_tasks
 
-    async def _serve(
-        self,
-        hold: HoldId,
-        ceiling: int,
-        sizing: Sizing,
-        ask_payer: AskPayer,
-        payee: Signer,
-        deadline_s: float | None,
-    ) -> "Hold":
-        row, terms = await self._catalogue.hold_with_terms(hold, payee, deadline_s)
-        if not row.is_open:
-            raise InvalidArgument(f"Hold {hold.hex()} is already closed.")
-        record = build(
-            Reserve, row.payer_account, row.payee_account, row.maximum, row.expires_at_ns
-        )
-        tariff = None if terms is None else tariff_of(terms, row.created_at_ns)
-        # priced by a quote, which this process does not have
-        if tariff is not None and row.mode is not ReserveMode.CARD:
-            tariff = replace(tariff, card=CardId(NO_ID))
-        made = Hold(
-            self, hold, record, None, payer=None, payee=payee, ask_payer=ask_payer, tariff=tariff
-        )
-        made.sized_by(sizing, max(ceiling, row.maximum))
-        made.captured_before(row.captured)
-        admission = self._connection.hold_admission
-        if row.captured or admission.has_admitted(hold):  # its work has begun
-            return made
+        async def read() -> Hold:
+            row, terms = await self._card_reader.hold_with_terms(hold, payee, deadline_s)
+            if not row.is_open:
+                raise InvalidArgument(f"Hold {hold.hex()} is already closed.")
+            admission = self._connection.holds.admission
+            if not row.captured and not admission.has_admitted(hold):  # or its work has begun
+                quota = await admission.admit_presigned(payee, TimeLeft(deadline_s))
+                admission.on_placed(quota, hold, row.expires_at_ns)
+            served = ServedHold(self, row, _card_terms(row, terms), payee, ask_payer=ask_payer)
+            served.sized_by(sizing, max(ceiling, row.maximum))
+            return served
 
-        async def existing() -> Hold:
-            return made
+        async def open_hold() -> Hold:
+            try:
+                return await read()
+            except asyncio.CancelledError:
+                tasks.start(self.release(hold, signer=payee), "Releasing a hold")
+                raise
 
-        return await admission.admit(payee, existing, TimeLeft(deadline_s))
+        return Reservation(open_hold, tasks)
 
     async def check_capacity(
         self, *, signer: Signer | None = None, deadline_s: float | None = None
     ) -> None:
         """Checks that the payee's quotas cover the capture of one more hold.
 
-        `reserve` and `serve` do this themselves. Call it before you submit a hold that its payer
+        `reserve` and `accept` do this themselves. Call it before you submit a hold that its payer
         has signed, such as an x402 payment.
 
         Args:
@@ -361,7 +347,7 @@ class Holds(Resource):
             ConnectionFailed: The quotas could not be read.
         """
         payee = self._connection.signers.get(signer)
-        await self._connection.hold_admission.admit_presigned(payee, TimeLeft(deadline_s))
+        await self._connection.holds.admission.admit_presigned(payee, TimeLeft(deadline_s))
 
     async def extend(
         self,
@@ -402,7 +388,7 @@ class Holds(Resource):
             )
         record = build(Extend, hold, require_amount(additional), expires_at_ns, under_mandate)
         receipt = await self._connection.send(record, signer, deadline_s)
-        admission = self._connection.hold_admission
+        admission = self._connection.holds.admission
         admission.on_extended(hold, expires_at_ns)
         if under_mandate:
             admission.on_payee_record(hold)
@@ -448,12 +434,11 @@ class Holds(Resource):
             NotPriced: The card has no price for a meter that was used.
         """
         hold = self._ids.plain(HoldId, hold)
-        billed = require_amount(amount)
+        billed, usage = require_amount(amount), require_served_usage(usage)
         record = build(
             Capture, hold, billed, source, final, occurred_at_ns, usage, destination, delivered
         )
-        work = self._send_as_payee(record, signer, deadline_s)
-        return await self._connection.finisher.run_shielded(work, f"Charging the hold {hold.hex()}")
+        return await self._settle(record, signer, deadline_s)
 
     async def capture_usage(
         self,
@@ -497,7 +482,7 @@ class Holds(Resource):
         work = self._capture_usage(
             hold, counted, (tier, region), said, quote, signer, deadline_s, final
         )
-        return await self._connection.finisher.run_shielded(work, f"Charging the hold {hold.hex()}")
+        return await self._connection.background_tasks.run_shielded(work, charging(hold))
 
     async def _capture_usage(
         self,
@@ -510,7 +495,7 @@ class Holds(Resource):
         deadline_s: float | None,
         final: bool,
     ) -> Priced:
-        ((row, terms),) = await self._catalogue.holds_with_terms([hold], signer, deadline_s)
+        ((row, terms),) = await self._card_reader.holds_with_terms([hold], signer, deadline_s)
         if row is None or terms is None:
             raise LookupFailed(
                 f"Hold {hold.hex()} not found, not priced, or not visible to this key."
@@ -522,14 +507,14 @@ class Holds(Resource):
                     f"Hold {hold.hex()} is priced by a quote; pass that quote as quote=..."
                 )
             signed = quote.signed
-        card = await self._catalogue.card_for_model(
+        card = await self._card_reader.card_for_model(
             terms.card, terms.model, signer, deadline_s, quote=signed
         )
         served = card.served(terms.model, counted, *place)
         amount = card.price(terms.model, served, row.created_at_ns)
         source, occurred_at_ns = said
         record = build(Capture, hold, amount, source, final, occurred_at_ns, served)
-        receipt = await self._send_as_payee(record, signer, deadline_s)
+        receipt = await self._send(record, signer, TimeLeft(deadline_s), row.expires_at_ns).result()
         billed = min(amount, row.maximum) if terms.overrun is Overrun.CAP else amount
         return Priced(billed, receipt)
 
@@ -552,20 +537,51 @@ class Holds(Resource):
             HoldRefused: The hold is closed, or the signer is the payer.
         """
         hold = self._ids.plain(HoldId, hold)
-        work = self._send_as_payee(build(Release, hold, reason), signer, deadline_s)
-        return await self._connection.finisher.run_shielded(
-            work, f"Releasing the hold {hold.hex()}"
-        )
+        return await self._settle(build(Release, hold, reason), signer, deadline_s)
 
-    async def _send_as_payee(
+    async def _settle(
         self, record: Capture | Release, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
-        admission = self._connection.hold_admission
-        receipt = await self._connection.send_capture(record, signer, deadline_s)
-        admission.on_payee_record(record.hold)
-        if isinstance(record, Release) or record.final:
-            admission.on_closed(record.hold)
-        return receipt
+        settlement = self._send(record, signer, TimeLeft(deadline_s))
+        try:
+            return await settlement.result()
+        except asyncio.CancelledError:
+            self._connection.background_tasks.start(settlement.result(), describe(record))
+            raise
+
+    def _send(
+        self,
+        record: PayeeRecord,
+        signer: Signer | None,
+        time: TimeLeft,
+        expires_at_ns: int | None = None,
+    ) -> Settlement:
+        connection = self._connection
+        settlement = Settlement(connection, record, signer, time, connection.holds.capture_batcher)
+        settlement.expires_at_ns = expires_at_ns
+        settlement.send()
+        return settlement
+
+    def _send_for_hold(
+        self, record: PayeeRecord, payee: Signer, expires_at_ns: int
+    ) -> AwaitReceipt:
+        """Sends a `Hold` object's record, through an override of `capture` or `release` if any."""
+        method = self.release if isinstance(record, Release) else self.capture
+        if getattr(method, "__func__", None) in _OWN_METHODS:
+            return self._send(record, payee, NO_DEADLINE, expires_at_ns).result
+        if isinstance(record, Release):
+            work = self.release(record.hold, signer=payee)
+        else:
+            usage = record.to_record().usage if isinstance(record, PricedCapture) else record.usage
+            work = self.capture(
+                record.hold,
+                record.amount,
+                final=record.final,
+                source=record.source,
+                usage=usage,
+                signer=payee,
+            )
+        return partial(asyncio.shield, self._connection.background_tasks.spawn(work))
 
     async def get(
         self,
@@ -647,5 +663,19 @@ class Holds(Resource):
         """
         ids = [self._ids.plain(HoldId, hold) for hold in holds]
         return [
-            terms for _, terms in await self._catalogue.holds_with_terms(ids, signer, deadline_s)
+            terms for _, terms in await self._card_reader.holds_with_terms(ids, signer, deadline_s)
         ]
+
+
+_OWN_METHODS: Final = (Holds.capture, Holds.release)
+
+
+def _card_terms(hold: HoldRow, row: TermsRow | None) -> CardTerms | None:
+    if row is None:
+        return None
+    terms = CardTerms(
+        row.card, row.model, row.tiers, row.regions, row.end_user, row.overrun, row.debt_limit
+    )
+    if hold.mode is ReserveMode.QUOTE:
+        return replace(terms, card=CardId(NO_ID), quote=QuoteId(row.card))
+    return terms

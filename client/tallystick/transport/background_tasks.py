@@ -1,37 +1,27 @@
 """Runs captures and other work that must finish even if the caller is cancelled.
 
 When a customer disconnects, a web framework cancels the request's task, including any `await` in a
-`finally` block. Each capture therefore runs in its own task, which outlives a cancelled caller and
-which `client.close()` waits for. Its errors are then logged to the `tallystick` logger.
+`finally` block. A task then takes over the capture, and its errors are logged to the `tallystick`
+logger. `client.close()` waits for these tasks, and for the calls that would need one.
 """
 
 import asyncio
 import logging
 from collections.abc import Coroutine
-from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, TypeVar
 
-from tallystick_ledger.ids import HoldId
+from tallystick.transport.retry import TimeLeft
 
 _LOG: Final = logging.getLogger("tallystick")
 _T = TypeVar("_T")
 
 
-class UncapturedHold(Protocol):
-    """A hold whose observed usage must be captured before the client closes."""
-
-    id: HoldId
-
-    async def end(self, *, is_complete: bool = True) -> object:
-        """Captures the observed usage and closes the hold."""
-
-
 class BackgroundTasks:
-    """Tracks a client's background tasks and its holds with uncaptured usage."""
+    """Tracks a client's background tasks and the calls that `close` must wait for."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._uncharged: dict[UncapturedHold, None] = {}  # an ordered set
+        self._calls: dict[object, asyncio.Future[None] | None] = {}  # a future once `close` waits
 
     def spawn(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
         """Starts a background task that `close` will wait for. The caller must handle the task's
@@ -42,60 +32,46 @@ class BackgroundTasks:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def start(self, work: Coroutine[Any, Any, object], what: str) -> None:
+    def start(self, work: Coroutine[Any, Any, _T], what: str) -> "asyncio.Task[_T]":
         """Starts a tracked task, and logs any failure under the description `what`."""
-        self.spawn(work).add_done_callback(lambda done: _on_task_done(done, what))
+        task = self.spawn(work)
+        task.add_done_callback(lambda done: _on_task_done(done, what))
+        return task
 
     async def run_shielded(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
         """Awaits `work`, which keeps running even if the caller is cancelled."""
-        if asyncio.current_task() in self._tasks:  # no caller can cancel this task
-            return await work
-        task, finished = self.spawn_shielded(work)
+        task = self.spawn(work)
         try:
-            await finished
+            await asyncio.wait([task])
         except asyncio.CancelledError:
             task.add_done_callback(lambda done: _on_task_done(done, what))
             raise
         return task.result()
 
-    def spawn_shielded(
-        self, work: Coroutine[Any, Any, _T]
-    ) -> "tuple[asyncio.Task[_T], asyncio.Future[None]]":
-        """Starts a task like `spawn`, and also returns a future that completes when the task ends.
+    def begin_call(self, call: object) -> None:
+        """Makes `close` wait for work in the caller's own task, until `end_call`."""
+        self._calls[call] = None
 
-        Cancelling the future does not cancel the task. This takes one callback, where `spawn` with
-        `asyncio.shield` takes three.
-        """
-        loop = asyncio.get_running_loop()
-        task, finished = loop.create_task(work), loop.create_future()
-        self._tasks.add(task)
-        task.add_done_callback(partial(self._on_shielded_done, finished))
-        return task, finished
-
-    def _on_shielded_done(self, finished: asyncio.Future[None], task: "asyncio.Task[Any]") -> None:
-        self._tasks.discard(task)
-        if not finished.done():
-            finished.set_result(None)
-
-    def track_hold(self, hold: UncapturedHold) -> None:
-        """Registers a hold to be captured and closed when the client closes."""
-        self._uncharged[hold] = None
-
-    def charged(self, hold: UncapturedHold) -> None:
-        self._uncharged.pop(hold, None)
+    def end_call(self, call: object) -> None:
+        if ended := self._calls.pop(call, None):
+            ended.set_result(None)
 
     def clear(self) -> None:
-        """Drops all tracked tasks and holds. Used when they belong to a previous event loop."""
+        """Drops all tracked work. Used when it belongs to a previous event loop."""
         self._tasks.clear()
-        self._uncharged.clear()
+        self._calls.clear()
 
     async def close(self, timeout_s: float) -> None:
-        """Closes all registered holds, and waits up to `timeout_s` for pending tasks."""
-        for hold in self._uncharged:
-            self.start(hold.end(is_complete=False), f"Charging the hold {hold.id.hex()}")
-        self._uncharged.clear()
+        """Waits up to `timeout_s` for the current work, and for the tasks that take it over."""
+        time = TimeLeft(timeout_s)
+        pending: list[asyncio.Future[Any]] = [*self._tasks]
+        for call, awaited in self._calls.items():
+            ended = self._calls[call] = awaited or asyncio.Future()
+            pending.append(ended)
+        if pending:
+            await asyncio.wait(pending, timeout=timeout_s)
         if self._tasks:
-            await asyncio.wait(self._tasks, timeout=timeout_s)
+            await asyncio.wait(self._tasks, timeout=time.left_s)
 
 
 def _on_task_done(task: "asyncio.Task[Any]", what: str) -> None:

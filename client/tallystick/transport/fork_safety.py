@@ -60,6 +60,7 @@ class _ForkHandlers:
     def __init__(self) -> None:
         self.may_open = threading.Lock()
         self.lost_grpc = False
+        self.process_id = os.getpid()
         self._grpc_runs = False
 
     def before_fork(self) -> None:
@@ -87,6 +88,7 @@ class _ForkHandlers:
         """
         self.may_open = threading.Lock()
         self.lost_grpc = self.lost_grpc or self._grpc_runs
+        self.process_id = os.getpid()
         _ALL.clear()
 
 
@@ -102,6 +104,11 @@ if hasattr(os, "register_at_fork"):  # Windows cannot fork
 def register(connections: Connections) -> None:
     """Registers connections to be dropped before the next fork."""
     _ALL.add(connections)
+
+
+def process_id() -> int:
+    """Returns `os.getpid()` without a system call."""
+    return _PROCESS.process_id
 
 
 def channel_open_lock() -> threading.Lock:

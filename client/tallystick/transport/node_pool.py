@@ -99,6 +99,10 @@ class NodePool:
         return bool(self._referrer)
 
     @property
+    def has_connections(self) -> bool:
+        return bool(self._nodes)
+
+    @property
     def has_slow_transfer(self) -> bool:
         return any(node.watch.is_slow for node in self._nodes.values())
 

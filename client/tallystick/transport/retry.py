@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Final
 
 from tallystick import limits
 from tallystick.environment import Environment
@@ -43,6 +44,9 @@ class TimeLeft:
     @property
     def is_over(self) -> bool:
         return self._ends_s is not None and _now_s() >= self._ends_s
+
+
+NO_DEADLINE: Final = TimeLeft(None)
 
 
 def _now_s() -> float:

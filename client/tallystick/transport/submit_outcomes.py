@@ -89,7 +89,7 @@ _NO_ROOM: Final = (
 )
 _ID_LIMIT: Final = "The signer's principal has reached the ledger's limit on recent envelopes."
 _ID_LIMIT_ADVICE: Final = (
-    "Put more records into each envelope (transfer_many, batch_captures), or spread the load over "
+    "Put more records into each envelope, as transfer_many does, or spread the load over "
     "more principals. An envelope stops counting after the ledger's maximum envelope lifetime, by "
     "default ten minutes."
 )

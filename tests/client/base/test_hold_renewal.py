@@ -34,9 +34,11 @@ async def row_of(market: Market, hold: Hold) -> HoldRow:
 async def pass_time(market: Market, hold: Hold, seconds: float) -> None:
     """Advances time and fires the hold's timer."""
     market.cluster.clock.advance_s(seconds)
-    hold._upkeep.stop()
-    hold._upkeep.renew_if_due()
-    if tasks := market.client._connection.finisher._tasks:
+    renewer = market.client._connection.holds.renewer
+    if hold in renewer._due_at_s:
+        renewer._due_at_s[hold] = 0
+    renewer._sweep(asyncio.get_running_loop().time())
+    if tasks := market.client._connection.background_tasks._tasks:
         await asyncio.wait(tasks)
 
 
@@ -120,9 +122,9 @@ async def test_payer_renews_hold_until_the_payee_ends_it(
         assert hold.left_s() == pytest.approx(60)
         await market.client.holds.capture(hold.id, 5, final=True, signer=market.payee)
         await pass_time(market, hold, 31)  # rejected, which is harmless
-        renewer = hold._upkeep
-        assert renewer._timer is None or not renewer._is_kept
-    assert renewer._timer is None
+        renewer = market.client._connection.holds.renewer
+        assert not renewer._holds[hold].is_renewed
+    assert not renewer._due_at_s
 
 
 async def test_renewal_is_retried_after_an_outage(
@@ -136,7 +138,6 @@ async def test_renewal_is_retried_after_an_outage(
 
             patched.setattr(hold, "extend", fails)
             await pass_time(market, hold, 31)
-        assert hold._upkeep._timer is not None
         await pass_time(market, hold, 15)
         assert hold.left_s() == pytest.approx(60)
 
@@ -155,7 +156,7 @@ async def test_closing_the_client_releases_open_holds(
 
 def test_blocking_hold_starts_renewal_on_enter() -> None:
     class Twin:
-        kept = False
+        kept = is_open = False
 
         def keep_open(self) -> None:
             self.kept = True

@@ -61,7 +61,7 @@ async def test_both_sides_read_the_destination_and_the_delivery(market: Market) 
 
 async def test_context_manager_neither_renews_nor_ends_a_cross_ledger_hold(market: Market) -> None:
     async with reserve(market, payee=market.payee) as hold:
-        assert hold._upkeep._timer is None
+        assert hold not in hold._connection.holds.renewer._holds
         with pytest.raises(InvalidArgument, match="destination"):
             await hold.observe(1)
     await market.client.close()

@@ -84,7 +84,10 @@ async def test_the_card_is_read_once(market: Market, reserve: Reserve) -> None:
     reads = [node.reads for node in market.cluster.nodes]
     async with reserve(1_000) as hold:
         await hold.observe_usage("input=1,output=1")
-    assert await market.client.cards.read(hold._tariff.card, model=hold._tariff.model) is not None
+    assert (
+        await market.client.cards.read(hold._record.terms.card, model=hold._record.terms.model)
+        is not None
+    )
     assert [node.reads for node in market.cluster.nodes] == reads
     assert (await row_of(market, hold)).captured == 10
 
@@ -166,7 +169,7 @@ async def test_disconnected_customer_is_charged_for_observed_usage(
         task.cancel()
         await asyncio.sleep(0)
     assert hold.captured == 0
-    await market.client._connection.finisher.close(20)
+    await market.client._connection.background_tasks.close(20)
     assert (await row_of(market, hold)).captured == 378
 
 
@@ -191,7 +194,7 @@ async def test_capture_in_finally_succeeds_in_a_cancelled_task(
     while not task.done():
         task.cancel()
         await asyncio.sleep(0)
-    await market.client._connection.finisher.close(20)
+    await market.client._connection.background_tasks.close(20)
     assert (await row_of(market, hold)).captured == 378
 
 
@@ -199,7 +202,7 @@ async def test_a_cancellation_while_the_card_is_read_loses_nothing(
     market: Market, reserve: Reserve
 ) -> None:
     hold = await reserve(1_000)
-    market.client._connection.kept_cards._cards.clear()
+    market.client._connection.card_cache._cards.clear()
     observing = asyncio.create_task(hold.observe_usage("output=2"))
     await asyncio.sleep(0)
     observing.cancel()
@@ -221,7 +224,7 @@ async def test_hold_is_released_if_caller_is_cancelled_during_reserve(
     with pytest.raises(asyncio.CancelledError):
         await making
     node.gate.set()
-    await market.client._connection.finisher.close(20)
+    await market.client._connection.background_tasks.close(20)
     assert await market.client.accounts.balance(market.payer_account) == 1_000_000
 
 
@@ -331,14 +334,14 @@ async def test_a_charge_that_fails_when_a_generator_is_closed_is_logged(
 
 
 def test_background_tasks_of_a_previous_event_loop_are_discarded() -> None:
-    finisher = BackgroundTasks()
+    background_tasks = BackgroundTasks()
 
     async def stay() -> None:
-        finisher.spawn(asyncio.sleep(0))
+        background_tasks.spawn(asyncio.sleep(0))
 
     asyncio.run(stay())
-    finisher.clear()
-    asyncio.run(finisher.close(0))
+    background_tasks.clear()
+    asyncio.run(background_tasks.close(0))
 
 
 async def test_cached_card_reuses_lines_but_refreshes_its_row(

@@ -197,7 +197,7 @@ async def test_a_client_that_disconnects_is_charged_even_if_cancelled_twice(mark
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    await market.client._connection.finisher.close(20)
+    await market.client._connection.background_tasks.close(20)
     row = await _row(market, hold)
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 70)
 

@@ -140,7 +140,7 @@ class SubmitMachine(RuleBasedStateMachine):
         )
         connection = client._connection
         connection.pool = connection.reader._pool = connection.submitter._pool = pool
-        connection._witnesses._pool = pool
+        connection._confirmer._pool = pool
         return client
 
     async def _keep_stream(self) -> None:

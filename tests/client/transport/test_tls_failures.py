@@ -80,7 +80,7 @@ async def trusted_after_failures(ledger: Ledger, node: Teller, *others: Teller) 
             while failures < 3 and connection.pool.tls == AUTHORITY.certificate_pem:
                 with suppress(NotConnected):
                     await connection.pool.target.connect(5)
-                await connection.finisher.close(10)
+                await connection.background_tasks.close(10)
                 failures += bool(node.asked)
             assert not connection.members.file.addresses
             return connection.pool.tls

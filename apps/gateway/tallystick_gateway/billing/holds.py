@@ -105,11 +105,8 @@ class Holds:
 
     async def _reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
         journaled: list[HoldId] = []
-        is_abandoned = False
 
         def write_ahead(hold: HoldId) -> None:
-            if is_abandoned:  # the SDK goes on after a cancellation, but nobody would end the hold
-                raise asyncio.CancelledError
             if journaled:  # the SDK retries with a new id only if the last one was not created
                 self.journal.remove(journaled.pop())
             valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * NS_PER_S)
@@ -141,7 +138,6 @@ class Holds:
             pricing.is_redeemed = False  # as after a restore from a backup
             return await self._reserve(payer, payee, pricing, amount)
         except BaseException as error:  # the ledger may have created it, or may still do so
-            is_abandoned = True
             for hold in journaled:
                 self.settlement.release_if_created(hold, payee)
             self.health.diagnose(error, payer.principal if payer.signer else None)

@@ -35,7 +35,7 @@ def follow_profile(client: AsyncClient | Client, profile: Path | None) -> None:
     """Makes a client read its profile again when a node fails, because nodes join and move."""
     connection = client._connection  # noqa: SLF001 - not public
     connection.members.reload_after_failures(
-        lambda: load_profile(profile).endpoints, connection.finisher
+        lambda: load_profile(profile).endpoints, connection.background_tasks
     )
 
 

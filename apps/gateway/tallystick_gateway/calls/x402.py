@@ -28,6 +28,7 @@ from tallystick import (
     X402Offer,
     X402Payment,
 )
+from tallystick.holding.offers import find_mismatch
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.hold import Hold
 from tallystick_gateway.billing.hold_journal import Journal
@@ -190,13 +191,13 @@ class X402:
 
 
 def _check_matches_offer(payment: X402Payment, pricing: Pricing, amount: int, now_ns: int) -> None:
-    reserve = payment.reserve
     min_life_ns = int(limits.HOLD_LIFE_S) * NS_PER_S // 2
+    mismatch = find_mismatch(payment.reserve, pricing.terms, amount, now_ns + min_life_ns)
     problems = {
-        "does not match the offer's prices or tiers": reserve.terms != pricing.terms,
-        "is too small": reserve.maximum < amount,
+        "does not match the offer's prices or tiers": mismatch == "terms",
+        "is too small": mismatch == "amount",
         "has expired": payment.valid_until_ns <= now_ns,
-        "expires too soon": reserve.expires_at_ns < now_ns + min_life_ns,
+        "expires too soon": mismatch == "expiry",
     }
     for problem, applies in problems.items():
         if applies:

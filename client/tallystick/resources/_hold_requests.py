@@ -1,0 +1,216 @@
+"""One call of `holds.reserve`: admit the hold, place it, and wrap it in a `Hold`.
+
+Invariants:
+
+1. A hold is signed again only after `TooLate`, or after its own confirmed rejection.
+2. `note_id` learns each ID before the hold is sent.
+3. If the caller is cancelled, or times out in a shared envelope, the hold that it has placed is
+   released with the payee's key. A replayed hold belongs to an earlier call, and stays open.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from dataclasses import dataclass, replace
+
+from tallystick.base.connection import Connection
+from tallystick.base.repeated_requests import compared, first_result, has_ended
+from tallystick.building.draft import Draft
+from tallystick.building.hold_records import ReserveRecord
+from tallystick.building.references import Reference
+from tallystick.errors import (
+    HoldExpired,
+    HoldNotFound,
+    InsufficientFunds,
+    OutcomeUnknown,
+    PayeeOverloaded,
+    ReferenceUsed,
+    TallystickError,
+)
+from tallystick.holding._hold import Hold, HoldRecords
+from tallystick.holding._submissions import HoldSubmission
+from tallystick.holding.sizing import Sizing, WorstCase
+from tallystick.keys.keyfile import Signer
+from tallystick.resources._default_payee import DefaultPayee
+from tallystick.resources.confirmed_reads import Confirmed
+from tallystick.results import Receipt
+from tallystick.transport.retry import NO_DEADLINE, TimeLeft
+from tallystick_ledger.ids import NS_PER_S, HoldId
+from tallystick_ledger.records import Reserve
+from tallystick_ledger.state_rows import HoldRow
+
+
+@dataclass(slots=True, eq=False)
+class HoldRequest:
+    """The arguments of `holds.reserve`.
+
+    `record` has the amount and the expiry of the latest attempt. `life_s` is None if the caller has
+    fixed the expiry.
+    """
+
+    holds: HoldRecords
+    connection: Connection
+    default_payee: DefaultPayee
+    record: ReserveRecord
+    maximum: int
+    life_s: float | None
+    key: Reference
+    replay: bool
+    sizing: Sizing
+    signer: Signer | None
+    payee: Signer | None
+    note_id: Callable[[HoldId], None] | None
+    valid_for_s: float | None
+    deadline_s: float | None
+
+    async def open(self) -> Hold:
+        """Places the hold, unless the payee's quotas would not cover its capture."""
+        connection, quota = self.connection, None
+        admission = connection.holds.admission
+        time = NO_DEADLINE if self.deadline_s is None else TimeLeft(self.deadline_s)
+        connection.background_tasks.begin_call(self)
+        try:
+            payee = self.payee or await self.default_payee.find(
+                self.signer, self.record.payee_account, time
+            )
+            try:
+                quota = await admission.admit(payee, time) if isinstance(payee, Signer) else None
+            except PayeeOverloaded:
+                if not (self.replay and await self._is_key_used(time)):
+                    raise
+            hold = await self._place(time)
+        finally:
+            connection.background_tasks.end_call(self)
+            if quota is not None:
+                quota.placing_count -= 1
+        if quota is not None:
+            admission.on_placed(quota, hold.id, hold.expires_at_ns)
+        return hold
+
+    async def _place(self, time: TimeLeft) -> Hold:
+        """Places the hold, retrying with smaller amounts if funds are insufficient."""
+        record = self.record
+        record.maximum = self.sizing.first(record.payee_account, self.maximum)
+        while True:
+            placement = _Placement(self, time)
+            placement.send()
+            try:
+                receipt = await self.connection.complete(placement)
+            except asyncio.CancelledError:
+                self._abandon(placement)
+                raise
+            except ReferenceUsed as error:
+                return await self._first_hold(error, time)
+            except OutcomeUnknown:
+                if placement.batcher is not None:
+                    self._abandon(placement)
+                raise
+            except InsufficientFunds:
+                record.maximum = self.sizing.smaller(record.maximum)
+                if not record.maximum or time.is_over:
+                    raise
+            else:
+                return self._wrap(placement.hold, receipt)
+
+    def _wrap(self, hold_id: HoldId, receipt: Receipt) -> Hold:
+        hold = Hold(self.holds, hold_id, self.record, receipt, payer=self.signer, payee=self.payee)
+        hold.sized_by(self.sizing, self.maximum)
+        return hold
+
+    async def _is_key_used(self, time: TimeLeft) -> bool:
+        signer = self.connection.signers.get(self.signer)
+        finder = self.connection.key_finder(signer.principal, signer, time.left_s)
+        (original,) = await finder.find(Reserve.GROUP, [self.record.reference])
+        return bool(original)
+
+    async def _first_hold(self, error: ReferenceUsed, time: TimeLeft) -> Hold:
+        """Returns the hold that was placed under the same idempotency key, in its current state.
+
+        Raises:
+            ReferenceUsed: `replay` is false, the requests may differ, or the hold has ended.
+        """
+        connection, record = self.connection, self.record
+        if not isinstance(self.sizing, WorstCase):
+            error = _compared_without_size(error, replace(record, maximum=self.maximum).to_record())
+        first = first_result(error, self.key, replay=self.replay)
+        (row,) = await Confirmed(connection).rows(
+            HoldRow, [first.id], signer=connection.signers.get(self.signer), deadline_s=time.left_s
+        )
+        if row is None or not row.is_open or row.expires_at_ns <= connection.time_in(0):
+            raise has_ended(error, "hold")
+        if self.note_id is not None:
+            self.note_id(row.hold)
+        record.maximum, record.expires_at_ns = row.maximum, row.expires_at_ns
+        hold = self._wrap(row.hold, first.receipt)
+        if error.original is not None and isinstance(error.original.record, Reserve):
+            hold.life_s = (error.original.record.expires_at_ns - row.created_at_ns) / NS_PER_S
+        hold.captured_before(row.captured)
+        return hold
+
+    def _abandon(self, placement: "_Placement") -> None:
+        if not placement.indexes:
+            placement.complete(asyncio.CancelledError())  # so that it is never sent
+        else:
+            self.connection.background_tasks.start(self._release(placement), "Releasing a hold")
+
+    async def _release(self, placement: "_Placement") -> None:
+        """Waits for the outcome of a hold that has no caller, and releases it if it may exist."""
+        while placement.outcome is None:
+            with suppress(TallystickError):
+                await placement.wait()
+        if isinstance(placement.outcome, Receipt):
+            may_exist = placement.outcome.ok
+        else:  # the failure of a second delivery says nothing about the first
+            may_exist = placement.batcher is not None
+        if may_exist and self.payee is not None and self.record.destination is None:
+            with suppress(HoldNotFound, HoldExpired):
+                await self.holds.release(placement.hold, signer=self.payee)
+
+
+class _Placement(HoldSubmission[ReserveRecord]):
+    """The RESERVE for one amount. `hold` is its ID, once it has a place in an envelope."""
+
+    hold: HoldId
+
+    def __init__(self, request: HoldRequest, time: TimeLeft) -> None:
+        connection, record = request.connection, request.record
+        may_share = not record.unique and record.destination is None and request.valid_for_s is None
+        batcher = connection.holds.hold_batcher if may_share else None
+        super().__init__(connection, record, request.signer, time, batcher)
+        self._request = request
+        # A shared envelope is filled outside the caller's task.
+        self._context = None if request.note_id is None else copy_context()
+
+    def send(self) -> None:
+        request = self._request
+        if request.life_s is not None:
+            self.record.expires_at_ns = self.connection.time_in(request.life_s)
+        self.record.check()
+        self._enqueue(request.valid_for_s)
+
+    def add_to(self, draft: Draft) -> None:
+        self.hold = HoldId(draft.next_id())
+        if self._context is not None and self._request.note_id is not None:
+            self._context.run(self._request.note_id, self.hold)
+        super().add_to(draft)
+
+
+def _compared_without_size(error: ReferenceUsed, request: Reserve) -> ReferenceUsed:
+    """Compares a sized request again, because the first hold may have started at another amount."""
+    original = error.original
+    if error.same_request or original is None or not isinstance(original.record, Reserve):
+        return error
+    size = min(original.record.maximum, request.maximum)
+    error = compared(error, replace(request, maximum=size), original)
+    if error.same_request and size < request.maximum:
+        error.same_request = None  # a record does not show the maximum of a sized hold
+        error.say(
+            f"The idempotency key was already used by record {error.original_sequence}, for a "
+            "smaller hold whose maximum is unknown.",
+            is_alone=True,
+        )
+        error.advice = (
+            f"Check hold {original.made.hex()}. To replay a hold reliably, place it without sizing."
+        )
+    return error
