@@ -21,6 +21,7 @@ from tallystick_ledger.ids import (
     Amount,
     EnvelopeId,
     LedgerId,
+    MandateId,
     PrincipalId,
     TimestampNs,
     UnitId,
@@ -102,13 +103,14 @@ class Population:
     """The generated principals on one ledger for a load test or demo, with optional channels and
     rate cards.
 
-    All parties have the same number of accounts. `write` does not save `payees` or `offers`.
+    All parties have the same number of accounts. `write` saves only the ledger ID and the parties.
     """
 
     ledger_id: LedgerId
     parties: tuple[Party, ...]
     payees: tuple[Payee, ...] = ()
     offers: Offers | None = None
+    mandates: tuple[MandateId, ...] = ()
 
     def write(self, path: Path) -> None:
         """Saves the ledger ID and the parties to a file that only the owner can read."""

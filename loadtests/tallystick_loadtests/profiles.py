@@ -47,6 +47,7 @@ class Profile(StrEnum):
     HISTORY = "history"
     WATCHES = "watches"
     METERED = "metered"
+    MANDATES = "mandates"
 
 
 # The same load over the SDK's direct connections, gRPC streams and unary gRPC calls, and
@@ -57,6 +58,8 @@ CLIENT_PROFILES: Final = (
     Profile.CLIENTS_UNARY,
     Profile.WATCHES,
 )
+# These count a whole call through the SDK.
+CALL_PROFILES: Final = (Profile.METERED, Profile.MANDATES)
 # These count a read where the others count a transfer.
 READ_PROFILES: Final = (Profile.BALANCES, Profile.HISTORY)
 
@@ -68,7 +71,7 @@ class Shape:
     Attributes:
         parties: Number of principals. All pay, except the last `PAYEES` in the vouchers, holds and
             usage profiles, the last `WATCHERS` in the watches profile, and the provider in the
-            metered profile.
+            metered and mandates profiles.
         accounts_each: Number of accounts per principal.
         transfers_per_message: Records per message, the unit in which latency is measured.
         window: Maximum number of messages in flight in a closed loop.
@@ -110,11 +113,12 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.HISTORY: Shape(CLIENT_COUNT, 1, 1, CLIENT_COUNT, 0, 0),
     Profile.WATCHES: Shape(CLIENT_COUNT + WATCHERS, WATCHED_ACCOUNTS, 1, CLIENT_COUNT, 0, 12_000),
     Profile.METERED: Shape(CONSUMERS + 1, 1, 1, 64, 512, 0, 1),
+    Profile.MANDATES: Shape(CONSUMERS + 1, 1, 1, 512, 512, 0, 1),
 }
 
 
 def operation_of(profile: str) -> str:
     """Returns what a profile's rates count."""
-    if profile == Profile.METERED:
+    if profile in CALL_PROFILES:
         return "call"
     return "read" if profile in READ_PROFILES else "transfer"

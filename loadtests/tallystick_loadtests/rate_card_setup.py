@@ -1,4 +1,4 @@
-"""Adds rate cards to a load test's setup plan.
+"""Adds rate cards and mandates to a load test's setup plan.
 
 Each payee publishes a card that prices one model by input and output tokens. The names are
 registered first, then each card is drafted and published in one envelope. Metering must wait for
@@ -9,11 +9,12 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from tallystick_cluster.funded_principals import Offers, Party, Plan
-from tallystick_ledger.ids import CardId, NameId, TimestampNs
+from tallystick_cluster.funded_principals import FUNDS, Offers, Party, Plan
+from tallystick_ledger.ids import CardId, MandateId, NameId, TimestampNs
 from tallystick_ledger.limits import MIN_NOTICE_NS, PRICE_UNITS
 from tallystick_ledger.proofs.merkle import root_of_hashes
-from tallystick_ledger.records import Card, CardPublish, Name, NameKind, Price
+from tallystick_ledger.records import Card, CardPublish, Mandate, Name, NameKind, Price
+from tallystick_ledger.time_zones import DAY_NS
 
 MODEL: Final = "model"
 # Minor units per token.
@@ -50,6 +51,21 @@ def with_cards(plan: Plan, payees: int) -> Plan:
     )
     groups = (*plan.groups, (naming.seal().envelope,), tuple(envelope for _, envelope in made))
     return Plan(replace(population, offers=offers), groups, plan.unit)
+
+
+def with_mandates(plan: Plan) -> Plan:
+    """Extends a plan so that all other parties give the last one a mandate for a day."""
+    population = plan.population
+    *payers, payee = population.parties
+    expires_at_ns = TimestampNs(time.time_ns() + DAY_NS)
+    mandates, envelopes = [], []
+    for payer in payers:
+        draft = payer.draft(population.ledger_id)
+        mandate = Mandate(payer.account_ids[0], payee.principal, FUNDS, FUNDS, expires_at_ns)
+        mandates.append(MandateId(draft.add_creating(mandate)))
+        envelopes.append(draft.seal().envelope)
+    groups = (*plan.groups, tuple(envelopes))
+    return Plan(replace(population, mandates=tuple(mandates)), groups, plan.unit)
 
 
 def _build_card(

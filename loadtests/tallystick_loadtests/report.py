@@ -9,7 +9,13 @@ from tallystick_cluster.random_transfers import quantiles
 from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.hardware_probes import Machine, git_commit
 from tallystick_loadtests.phase_latencies import PHASES
-from tallystick_loadtests.profiles import READ_PROFILES, SHAPES, Profile, operation_of
+from tallystick_loadtests.profiles import (
+    CALL_PROFILES,
+    READ_PROFILES,
+    SHAPES,
+    Profile,
+    operation_of,
+)
 from tallystick_loadtests.resource_usage import growth
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.session import RawMeasurement, Session, Settings
@@ -154,7 +160,7 @@ def print_report(report: Report, console: Console) -> None:
         console.print(_tokens_line(report.tokens_per_day), highlight=False)
     latency_ms = report.latency_ms
     rate = f"{report.transfers_per_s:,.0f} transfers/s in {report.envelopes_per_s:,.0f} envelopes/s"
-    if report.profile in (*READ_PROFILES, Profile.METERED):
+    if report.profile in (*READ_PROFILES, *CALL_PROFILES):
         rate = f"{report.transfers_per_s:,.0f} {operation_of(report.profile)}s/s"
     console.print(
         f"{rate}, p50 {latency_ms['p50']} ms, p99 {latency_ms['p99']} ms, lost {report.lost}"

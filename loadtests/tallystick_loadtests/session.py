@@ -44,6 +44,7 @@ from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_st
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.hardware_probes import Machine, probe, require_disk
 from tallystick_loadtests.profiles import (
+    CALL_PROFILES,
     CLIENT_COUNT,
     CLIENT_PROFILES,
     PAGE_RECORDS,
@@ -53,7 +54,7 @@ from tallystick_loadtests.profiles import (
     Profile,
 )
 from tallystick_loadtests.progress import Screen
-from tallystick_loadtests.rate_card_setup import with_cards
+from tallystick_loadtests.rate_card_setup import with_cards, with_mandates
 from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Backlog, Pacer
@@ -67,7 +68,7 @@ _STREAMED: Final = frozenset(Profile) - {
     Profile.UNARY,
     Profile.CALLERS,
     Profile.LONE,
-    Profile.METERED,
+    *CALL_PROFILES,
     *CLIENT_PROFILES,
     *READ_PROFILES,
 }
@@ -205,8 +206,10 @@ class Session:
                     plan = with_channels(plan, PAYEES, funds // 2)
                 if profile is Profile.USAGE:
                     plan = with_cards(plan, PAYEES)
-                if profile is Profile.METERED:
+                if profile in CALL_PROFILES:
                     plan = with_cards(plan, 1)
+                if profile is Profile.MANDATES:
+                    plan = with_mandates(plan)
                 submit_plan(layout, plan)
                 if profile is Profile.HISTORY:  # each block has a payment of every account
                     blocks = (
@@ -316,8 +319,11 @@ class Session:
             return ReadsDriver(target, self.population, self.profile, on_connected)
         if self.profile is Profile.UNARY:
             return UnaryDriver(target, messages, window)
-        if self.profile is Profile.METERED:
-            metered = MeteredDriver(target, self.population, window)
+        if self.profile in CALL_PROFILES:
+            mandates = self.population.mandates
+            metered = MeteredDriver(
+                target, self.population, window, mandates=mandates, batch_holds=bool(mandates)
+            )
             on_connected()  # its keys are ready
             return metered
         generator = random.Random()  # noqa: S311 - not a secret

@@ -1,7 +1,7 @@
 """A load driver that is one provider's program: it serves metered calls through the public SDK.
 
 A call is written as in docs/guides/sdk.md. It looks up the rate card, places a hold with the
-consumer's key, and reports a request of the public trace, which the hold then captures.
+consumer's key or mandate, and reports a request of the public trace, which the hold then captures.
 """
 
 import asyncio
@@ -42,6 +42,7 @@ class MeteredDriver:
     callers: int
     batch_captures: bool = True
     mandates: Sequence[MandateId] = ()
+    batch_holds: bool = False
     outcome: Outcome = field(default_factory=Outcome)
     earned: int = 0
 
@@ -66,6 +67,7 @@ class MeteredDriver:
             signer=self._provider,
             valid_for_s=min(OUTAGE_S, Genesis.decode(target.genesis).max_lifetime_ns / NS_PER_S),
             batch_captures=self.batch_captures,
+            batch_holds=self.batch_holds,
         ) as client:
             before = await client.accounts.balance(self._revenue)
             pacer.start()
