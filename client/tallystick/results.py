@@ -94,12 +94,12 @@ def outcome_of(
 def part_of_receipt(receipt: Receipt, indexes: range) -> Receipt:
     """Returns the receipt of consecutive records, as if they were alone in their envelope."""
     first, size = indexes.start, limits.RESULT_BYTES
-    results = receipt.result_bytes[first * size : indexes.stop * size]
+    results = receipt.result_bytes and receipt.result_bytes[first * size : indexes.stop * size]
     return Receipt(
         receipt.envelope_id,
         SequenceNumber(receipt.sequence + first),
         TimestampNs(receipt.timestamp_ns + first),
         len(indexes),
-        results if any(results) else b"",
+        results if results and any(results) else b"",
         receipt.duplicate,
     )

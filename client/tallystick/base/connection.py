@@ -1,10 +1,12 @@
 """The connection state shared by a client and its method groups."""
 
+import asyncio
 import os
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from operator import methodcaller
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
@@ -48,8 +50,6 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 if TYPE_CHECKING:
-    import asyncio
-
     from tallystick.base.hold_state import HoldState
 
 # For drafts that only explain a rejection, so that they consume no real randomness.
@@ -150,7 +150,8 @@ class Connection:
     @property
     def holds(self) -> "HoldState":
         """What this client's holds share on the running event loop."""
-        self._bind_to_loop()
+        if asyncio.get_running_loop() is not self.loop:
+            self._bind_to_loop()
         if self._holds is None:
             # A program that only pays does not load the code for holds.
             from tallystick.base.hold_state import HoldState  # noqa: PLC0415
@@ -164,11 +165,6 @@ class Connection:
                 batch_holds=self.batch_holds,
             )
         return self._holds
-
-    @property
-    def default_timeout_s(self) -> float:
-        """How long the outcome of a new envelope can stay open."""
-        return self.valid_for_s + limits.DECISION_MARGIN_S
 
     @property
     def confirmer(self) -> Confirmer:
@@ -386,36 +382,52 @@ class Connection:
         whose = principal or self.signers.principal_of(stored.signer)
         return stored if whose is None else Stored.from_bytes(envelope, whose)
 
-    def send(
+    async def send(
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
-    ) -> Coroutine[Any, Any, Receipt]:
-        """Submits one record in its own envelope. The caller must await the result immediately."""
-        time = NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
-        submission: Submission
+    ) -> Receipt:
+        """Submits one record in its own envelope. This is the fast path of `make`."""
         if self.has_other_drafts:
-            submission = _DraftSubmission(self, lambda draft: draft.add(record), signer, time)
+            return (await self.make(methodcaller("add", record), signer, deadline_s))[1]
+        who = self.signers.get(signer)
+        unsigned = unsigned_fast_path(
+            record, self.ledger_id, who, self.valid_for_s, self.ledger_time
+        )
+        if deadline_s is None:
+            # Wait until the envelope expires. It is new, so its whole lifetime is left.
+            time, deadline_s = NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S
         else:
-            submission = _FastPathSubmission(self, record, self.signers.get(signer), time)
-        submission.send()
-        return self.complete(submission)
+            time = TimeLeft(deadline_s)
+        try:
+            receipt = await self.submitter.begin(unsigned, deadline_s)
+        except TooLate as error:
+            submission = _DraftSubmission(self, methodcaller("add", record), signer, time)
+            submission.valid_until_ns = unsigned.valid_until_ns
+            return await self._resend(submission, error)
+        if receipt.result_bytes or self._confirmer.is_ahead(receipt.timestamp_ns):
+            return await self._check_receipt(receipt, self.draft_like(record, who), time)
+        return receipt
 
     async def complete(self, submission: Submission) -> Receipt:
-        """Returns the receipt of a submission, or raises if any of its records is rejected.
-
-        If the local clock is behind ledger time, the envelope may arrive already expired. Once
-        several nodes confirm that it will never be committed, it is rebuilt with ledger time and
-        resent. The deadline covers both attempts.
-        """
+        """Returns the receipt of a submission, or raises if any of its records is rejected."""
         try:
             receipt = await submission.wait()
-        except TooLate:
-            if submission.time.is_over or not self.is_behind(submission.valid_until_ns):
-                raise
-            submission.send()
-            receipt = await submission.wait()
+        except TooLate as error:
+            return await self._resend(submission, error)
         if receipt.result_bytes or self._confirmer.is_ahead(receipt.timestamp_ns):
             return await self._check_receipt(receipt, submission.draft(), submission.time)
         return receipt
+
+    async def _resend(self, submission: Submission, error: TooLate) -> Receipt:
+        """Sends a submission once more if it expired because the local clock lags, or raises.
+
+        Several nodes have confirmed that the first envelope will never be committed, and the second
+        is dated by ledger time. The deadline covers both.
+        """
+        if submission.time.is_over or not self.is_behind(submission.valid_until_ns):
+            raise error
+        submission.send()
+        receipt = await submission.wait()
+        return await self._check_receipt(receipt, submission.draft(), submission.time)
 
     def draft_like(self, record: Encodable, signer: Signer | None) -> Draft:
         """Returns a draft of one record, which only serves to explain its rejection."""
@@ -448,7 +460,7 @@ class Connection:
         """Builds and submits an envelope, and raises if any record is rejected.
 
         Returns the result of `fill`, and the receipt. `fill` may be called twice, with different
-        drafts: see `complete`.
+        drafts: see `_resend`.
         """
         submission = _DraftSubmission(self, fill, signer, TimeLeft(deadline_s), atomic, valid_for_s)
         submission.send()
@@ -510,33 +522,6 @@ class _DraftSubmission(Generic[_Made]):
 
     def draft(self) -> Draft:
         return self._draft
-
-
-@dataclass(slots=True)
-class _FastPathSubmission:
-    """An envelope with one record, which needs no `Draft`."""
-
-    connection: Connection
-    record: Encodable
-    signer: Signer
-    time: TimeLeft
-    valid_until_ns: int = field(init=False)
-    _delivery: Awaitable[Receipt] = field(init=False)
-
-    def send(self) -> None:
-        own = self.connection
-        envelope = unsigned_fast_path(
-            self.record, own.ledger_id, self.signer, own.valid_for_s, own.ledger_time
-        )
-        self.valid_until_ns = envelope.valid_until_ns
-        timeout_s = own.default_timeout_s if self.time is NO_DEADLINE else self.time.left_s
-        self._delivery = own.submitter.begin(envelope, timeout_s)
-
-    def wait(self) -> Awaitable[Receipt]:
-        return self._delivery
-
-    def draft(self) -> Draft:
-        return self.connection.draft_like(self.record, self.signer)
 
 
 async def _read_own_quotas(reader: Reader, signer: Signer) -> Quotas:

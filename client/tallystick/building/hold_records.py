@@ -4,12 +4,15 @@ Each class produces the same bytes as the ledger's record class of its kind. Tha
 validates any unusual value, so the errors are the same too.
 """
 
+import struct
 from dataclasses import dataclass, replace
+from hashlib import sha256
 from typing import Final
 
 from tallystick import limits
 from tallystick.building.draft import build
 from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.continuation_records import CONT_DOMAIN
 from tallystick_ledger.ids import NO_ID, AccountId, HoldId, MandateId, TimestampNs
 from tallystick_ledger.limits import (
     CONT_PAYLOAD_BYTES,
@@ -25,6 +28,7 @@ from tallystick_ledger.records import (
     CardTerms,
     Destination,
     Flags,
+    Kind,
     Reserve,
     ReserveMode,
     SignedQuote,
@@ -37,7 +41,11 @@ _UNIQUE: Final = int(Flags.UNIQUE)
 _MANDATED: Final = int(Flags.MANDATED)
 _FINAL: Final = int(Flags.FINAL)
 _BEFORE_MANDATE: Final = CardTerms.LAYOUT.slice_of("mandate").start  # the last field
-_TERMS_BYTES: Final = TERMS_CONTS * CONT_PAYLOAD_BYTES
+# A CONT record is its kind, a payload and a nonce. `pack` cuts or pads each value to its field.
+_CONT: Final = int(Kind.CONT)
+_pack_cont: Final = struct.Struct(f"<H6x{CONT_PAYLOAD_BYTES}s{NONCE_BYTES}s").pack
+_pack_reserve: Final = Reserve.LAYOUT.whole.pack
+_pack_capture: Final = Capture.LAYOUT.whole.pack
 # By the identity of the terms, which an entry keeps alive. Hashing them costs as much as encoding.
 _ENCODED_TERMS: Final[dict[int, tuple[CardTerms, ReserveMode, bytes]]] = {}
 
@@ -101,9 +109,9 @@ class ReserveRecord:
         _, mode, content = _ENCODED_TERMS.get(id(self.terms)) or _encode_terms(self.terms)
         content += self.mandate
         if self.quote is not None:
-            content = content.ljust(_TERMS_BYTES, b"\0") + self.quote.encode()
-        conts = continuation_records.encode(content, nonces[NONCE_BYTES:])
-        head = Reserve.LAYOUT.whole.pack(
+            content = content.ljust(TERMS_CONTS * CONT_PAYLOAD_BYTES, b"\0") + self.quote.encode()
+        conts = _encode_conts(content, nonces)
+        head = _pack_reserve(
             Reserve.KIND,
             (_UNIQUE if self.unique else 0) | (_MANDATED if self.mandate != NO_ID else 0),
             len(conts) // RECORD_BYTES,
@@ -113,8 +121,8 @@ class ReserveRecord:
             self.maximum.to_bytes(_U128_BYTES, "little"),
             self.reference.to_bytes(_U128_BYTES, "little"),
             self.expires_at_ns,
-            continuation_records.cont_hash(conts),
-            nonces,  # `pack` takes the first
+            sha256(CONT_DOMAIN + conts).digest(),
+            nonces,
         )
         return head + conts
 
@@ -147,8 +155,8 @@ class PricedCapture:
     def encode(self, nonces: bytes, /) -> bytes:
         if self.amount > MAX_U128:
             build(Capture, self.hold, self.amount, self.source)
-        conts = continuation_records.encode(self.usage, nonces[NONCE_BYTES:])
-        head = Capture.LAYOUT.whole.pack(
+        conts = _encode_conts(self.usage, nonces)
+        head = _pack_capture(
             Capture.KIND,
             _FINAL if self.final else 0,
             len(conts) // RECORD_BYTES,
@@ -157,7 +165,17 @@ class PricedCapture:
             self.amount.to_bytes(_U128_BYTES, "little"),
             0,  # delivered
             0,  # occurred_at_ns
-            continuation_records.cont_hash(conts),
-            nonces,  # `pack` takes the first
+            sha256(CONT_DOMAIN + conts).digest(),
+            nonces,
         )
         return head + conts
+
+
+def _encode_conts(content: bytes, nonces: bytes) -> bytes:
+    """Returns the CONT records of `content`. The first nonce is their head's."""
+    conts = b""
+    while content:
+        nonces = nonces[NONCE_BYTES:]
+        conts += _pack_cont(_CONT, content, nonces)
+        content = content[CONT_PAYLOAD_BYTES:]
+    return conts

@@ -17,7 +17,7 @@ from functools import cached_property
 from typing import Final, Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
-from tallystick.base.hold_renewal import charging
+from tallystick.base.hold_renewal import HoldRenewer, charging
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.base.refusal_details import format_amount
 from tallystick.building.draft import build, require_amount
@@ -111,19 +111,6 @@ class Hold:
         life_s: The initial lifetime in seconds, which is also the length of each renewal.
     """
 
-    _sizing: Sizing = WORST_CASE
-    _source = CaptureSource.PROVIDER_REPORTED
-    _is_open = True
-    _is_cut = False
-    _observed = 0
-    _captured = 0
-    _unpriced_usage: tuple[Usage, str, str] | None = None  # with its tier and region
-    _priced_usage: tuple[int, bytes] | None = None  # the latest that is covered: cost, encoding
-    _captured_usage = b""
-    _capture_receipt: Receipt | None = None
-    _abandoned_capture: "asyncio.Task[Receipt] | None" = None
-    _growth_error: TallystickError | None = None
-
     def __init__(
         self,
         client: HoldRecords,
@@ -148,6 +135,19 @@ class Hold:
         self._connection = client._connection  # noqa: SLF001 - its own part
         self._payer = payer
         self._payee = payee
+        self._sizing: Sizing = WORST_CASE
+        self._source = CaptureSource.PROVIDER_REPORTED
+        self._is_open = True
+        self._is_cut = False
+        self._observed = 0
+        self._captured = 0
+        self._unpriced_usage: tuple[Usage, str, str] | None = None  # with its tier and region
+        self._priced_usage: tuple[int, bytes] | None = None  # the cost and the encoded usage
+        self._captured_usage = b""
+        self._capture_receipt: Receipt | None = None
+        self._abandoned_capture: asyncio.Task[Receipt] | None = None
+        self._growth_error: TallystickError | None = None
+        self._renewer: HoldRenewer | None = None  # once it tracks this hold
         self._capture_lock = asyncio.Lock()
         self.life_s = self.left_s()
 
@@ -322,7 +322,8 @@ class Hold:
         """Ensures that usage is captured even if the hold's `with` statement never exits."""
         self._source = source
         if self._payee is not None:
-            self._connection.holds.renewer.record_use(self)
+            self._renewer = self._connection.holds.renewer
+            self._renewer.record_use(self)
 
     async def _read_prices(self, terms: CardTerms) -> ModelPrices:
         card = await CardReader(self._connection).card_for_model(
@@ -364,7 +365,8 @@ class Hold:
     def keep_open(self) -> None:
         """Starts renewing the hold automatically, if this process is the payer."""
         if self._is_open and self._record.destination is None:
-            self._connection.holds.renewer.renew(self)
+            self._renewer = self._connection.holds.renewer
+            self._renewer.renew(self)
 
     def left_s(self) -> float:
         return (self.expires_at_ns - self._connection.ledger_time.now_ns()) / NS_PER_S
@@ -473,7 +475,8 @@ class Hold:
             self._sizing.learn(self.payee_account, self._observed)
             self._sizing = WORST_CASE  # so that a second call does not record the cost again
         if self._payee is None or self._record.destination is not None:
-            self._connection.holds.renewer.forget(self)
+            if self._renewer is not None:
+                self._renewer.forget(self)
             return self._capture_receipt
         try:
             async with self._capture_lock:
@@ -487,7 +490,8 @@ class Hold:
             if self._observed > self._captured:
                 raise
         except (Exception, asyncio.CancelledError):
-            self._connection.holds.renewer.stop_renewing(self)
+            if self._renewer is not None:
+                self._renewer.stop_renewing(self)
             raise
         return self._capture_receipt
 
@@ -543,7 +547,8 @@ class Hold:
 
     def _on_closed(self) -> None:
         self._is_open = False
-        self._connection.holds.renewer.forget(self)
+        if self._renewer is not None:
+            self._renewer.forget(self)
 
     def _signer_or_payee(self, signer: Signer | None) -> Signer:
         chosen = signer or self._payee

@@ -68,7 +68,8 @@ class ModelPrices:
             InvalidArgument: The terms do not permit the tier or the region.
         """
         counts = dict(usage)
-        band = self._band(usage) if self._thresholds else None
+        is_short = not self._thresholds or sum(counts.values()) <= self._thresholds[0]
+        band = 0 if is_short else self._band(usage)
         windows = self._open_windows(at_ns) if self._windows else None
         key = tier, region, band, windows, *counts
         table = self._tables.get(key)

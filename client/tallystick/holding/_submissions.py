@@ -9,12 +9,13 @@ from typing import Generic, TypeAlias, TypeVar
 
 from tallystick import limits
 from tallystick.base.connection import Connection
+from tallystick.base.hold_state import HoldState
 from tallystick.building.draft import Draft, Encodable
 from tallystick.building.hold_records import PricedCapture
 from tallystick.keys.keyfile import Signer
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
-from tallystick.transport.shared_envelopes import EnvelopeBatcher, PendingRecord
+from tallystick.transport.shared_envelopes import NO_PLACE, EnvelopeBatcher, PendingRecord
 from tallystick_ledger.records import Capture, Release, ServedUsage
 
 PayeeRecord: TypeAlias = Capture | PricedCapture | Release
@@ -24,28 +25,30 @@ _Record = TypeVar("_Record", bound=Encodable)
 class HoldSubmission(PendingRecord, Generic[_Record]):
     """A `Submission` of one record. It gets an envelope of its own if `batcher` is None."""
 
-    _own_draft: Draft | None = None
-
     def __init__(
         self,
         connection: Connection,
+        state: HoldState,
         record: _Record,
         signer: Signer | None,
         time: TimeLeft,
         batcher: EnvelopeBatcher | None,
     ) -> None:
+        PendingRecord.__init__(self, state.loop)
         self.connection = connection
+        self.admission = state.admission
         self.record = record
         self.signer = signer
         self.time = time
         self.batcher = batcher
+        self._own_draft: Draft | None = None
 
     def draft(self) -> Draft:
         return self._own_draft or self.connection.draft_like(self.record, self.signer)
 
     def _enqueue(self, valid_for_s: float | None = None) -> None:
         connection, record, timeout_s = self.connection, self.record, self.time.left_s
-        self.outcome, self.indexes = None, PendingRecord.indexes
+        self.outcome, self.indexes = None, NO_PLACE
         self.encoded = record.encode(connection.environment.random_bytes(record.nonce_bytes))
         if self.batcher is None:
             draft = self._own_draft = connection.draft(self.signer, valid_for_s)
@@ -54,7 +57,9 @@ class HoldSubmission(PendingRecord, Generic[_Record]):
             asyncio.ensure_future(delivery).add_done_callback(self._on_delivered)
         else:
             signer = connection.signers.get(self.signer)
-            self.timeout_s = connection.default_timeout_s if timeout_s is None else timeout_s
+            if timeout_s is None:
+                timeout_s = connection.valid_for_s + limits.DECISION_MARGIN_S
+            self.timeout_s = timeout_s
             self.batcher.add(self, signer, connection.shared_draft, self._max_delay_s(signer))
 
     def _max_delay_s(self, _signer: Signer, /) -> float:
@@ -68,7 +73,7 @@ class HoldSubmission(PendingRecord, Generic[_Record]):
 class Settlement(HoldSubmission[PayeeRecord]):
     """A capture or a release. `expires_at_ns` is the hold's expiry, if the caller knows it."""
 
-    expires_at_ns: int | None = None
+    expires_at_ns: int | None
 
     def send(self) -> None:
         self._enqueue()
@@ -81,14 +86,13 @@ class Settlement(HoldSubmission[PayeeRecord]):
             receipt = await connection.complete(self)
         finally:
             connection.background_tasks.end_call(self)
-        connection.holds.admission.on_payee_record(record.hold, is_last=closes_hold(record))
+        self.admission.on_payee_record(record.hold, is_last=closes_hold(record))
         return receipt
 
     def _max_delay_s(self, signer: Signer, /) -> float:
         if self.timeout_s < limits.URGENT_CAPTURE_S:
             return 0.0
-        admission = self.connection.holds.admission
-        return admission.capture_delay_s(signer, self.record.hold, self.expires_at_ns)
+        return self.admission.capture_delay_s(signer, self.record.hold, self.expires_at_ns)
 
 
 def closes_hold(record: PayeeRecord) -> bool:

@@ -47,6 +47,7 @@ class Signers:
         self._recent: OrderedDict[PublicKey, SigningKey] = OrderedDict()
         self._pinned: dict[PublicKey, tuple[SigningKey, float]] = {}
         self._unpin_at = 0.0
+        self._latest: Signer | None = None
         self._read_key = read_key.key if isinstance(read_key, Signer) else read_key
         self.read_principal = read_key.principal if isinstance(read_key, Signer) else None
         self.choose: Callable[[], Signer] | None = None
@@ -83,7 +84,9 @@ class Signers:
         if signer is None:
             return self.default
         if isinstance(signer, Signer):
-            self._remember(signer.key, signer.principal)
+            if signer is not self._latest:
+                self._remember(signer.key, signer.principal)
+                self._latest = signer
             return signer
         principal = self.operator_of(signer.public_key)
         if principal is None:

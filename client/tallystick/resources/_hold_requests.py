@@ -15,6 +15,7 @@ from contextvars import copy_context
 from dataclasses import dataclass, replace
 
 from tallystick.base.connection import Connection
+from tallystick.base.hold_state import HoldState
 from tallystick.base.repeated_requests import compared, first_result, has_ended
 from tallystick.building.draft import Draft
 from tallystick.building.hold_records import ReserveRecord
@@ -37,6 +38,7 @@ from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.results import Receipt
 from tallystick.transport.retry import NO_DEADLINE, TimeLeft
 from tallystick_ledger.ids import NS_PER_S, HoldId
+from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.records import Reserve
 from tallystick_ledger.state_rows import HoldRow
 
@@ -67,7 +69,8 @@ class HoldRequest:
     async def open(self) -> Hold:
         """Places the hold, unless the payee's quotas would not cover its capture."""
         connection, quota = self.connection, None
-        admission = connection.holds.admission
+        state = connection.holds
+        admission = state.admission
         time = NO_DEADLINE if self.deadline_s is None else TimeLeft(self.deadline_s)
         connection.background_tasks.begin_call(self)
         try:
@@ -79,7 +82,7 @@ class HoldRequest:
             except PayeeOverloaded:
                 if not (self.replay and await self._is_key_used(time)):
                     raise
-            hold = await self._place(time)
+            hold = await self._place(state, time)
         finally:
             connection.background_tasks.end_call(self)
             if quota is not None:
@@ -88,12 +91,12 @@ class HoldRequest:
             admission.on_placed(quota, hold.id, hold.expires_at_ns)
         return hold
 
-    async def _place(self, time: TimeLeft) -> Hold:
+    async def _place(self, state: HoldState, time: TimeLeft) -> Hold:
         """Places the hold, retrying with smaller amounts if funds are insufficient."""
         record = self.record
         record.maximum = self.sizing.first(record.payee_account, self.maximum)
         while True:
-            placement = _Placement(self, time)
+            placement = _Placement(self, state, time)
             placement.send()
             try:
                 receipt = await self.connection.complete(placement)
@@ -173,11 +176,11 @@ class _Placement(HoldSubmission[ReserveRecord]):
 
     hold: HoldId
 
-    def __init__(self, request: HoldRequest, time: TimeLeft) -> None:
+    def __init__(self, request: HoldRequest, state: HoldState, time: TimeLeft) -> None:
         connection, record = request.connection, request.record
         may_share = not record.unique and record.destination is None and request.valid_for_s is None
-        batcher = connection.holds.hold_batcher if may_share else None
-        super().__init__(connection, record, request.signer, time, batcher)
+        batcher = state.hold_batcher if may_share else None
+        super().__init__(connection, state, record, request.signer, time, batcher)
         self._request = request
         # A shared envelope is filled outside the caller's task.
         self._context = None if request.note_id is None else copy_context()
@@ -186,7 +189,11 @@ class _Placement(HoldSubmission[ReserveRecord]):
         request = self._request
         if request.life_s is not None:
             self.record.expires_at_ns = self.connection.time_in(request.life_s)
-        self.record.check()
+        if (
+            self.record.maximum is not request.maximum
+            or not 0 <= self.record.expires_at_ns <= MAX_U64
+        ):
+            self.record.check()
         self._enqueue(request.valid_for_s)
 
     def add_to(self, draft: Draft) -> None:

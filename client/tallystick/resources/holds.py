@@ -556,8 +556,10 @@ class Holds(Resource):
         time: TimeLeft,
         expires_at_ns: int | None = None,
     ) -> Settlement:
-        connection = self._connection
-        settlement = Settlement(connection, record, signer, time, connection.holds.capture_batcher)
+        state = self._connection.holds
+        settlement = Settlement(
+            self._connection, state, record, signer, time, state.capture_batcher
+        )
         settlement.expires_at_ns = expires_at_ns
         settlement.send()
         return settlement

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 from tallystick import limits
 from tallystick.building.draft import Draft
@@ -28,6 +29,8 @@ from tallystick.keys.keyfile import Signer
 from tallystick.results import Receipt, part_of_receipt
 from tallystick.transport.submitter import Submitter
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
+
+NO_PLACE: Final = range(0)
 
 
 class PendingRecord:
@@ -41,12 +44,14 @@ class PendingRecord:
         outcome: The receipt of this record alone, or its error. None while it is pending.
     """
 
-    encoded = b""
-    timeout_s = 0.0
-    indexes = range(0)
-    valid_until_ns = 0
-    outcome: Receipt | BaseException | None = None
-    _waiter: asyncio.Future[Receipt] | None = None
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.encoded = b""
+        self.timeout_s = 0.0
+        self.indexes = NO_PLACE
+        self.valid_until_ns = 0
+        self.outcome: Receipt | BaseException | None = None
+        self._loop = loop
+        self._waiter: asyncio.Future[Receipt] | None = None
 
     def add_to(self, draft: Draft) -> None:
         self.indexes = range(draft.add_encoded(self.encoded), draft.record_count)
@@ -54,7 +59,7 @@ class PendingRecord:
 
     def wait(self) -> asyncio.Future[Receipt]:
         """Returns a new future for the outcome. Cancelling it ends only that wait."""
-        waiter = self._waiter = asyncio.Future()
+        waiter = self._waiter = asyncio.Future(loop=self._loop)
         if self.outcome is not None:
             self.wake(self.outcome)
         return waiter
