@@ -416,6 +416,7 @@ proto: $(TOOLS_STAMP)
 		$(BIN)/pip install --quiet -c constraints.txt grpcio-tools
 	@$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=$(PROTO_OUT) \
 		--pyi_out=$(PROTO_OUT) --grpc_python_out=$(PROTO_OUT) $(PROTO_SOURCES)
+	@$(BIN)/python proto/lower_versions.py $(PROTO_OUT)
 
 # Generates the Rust code and docs for record kinds, state rows and codes from Python.
 .PHONY: layouts

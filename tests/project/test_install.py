@@ -21,10 +21,13 @@ from urllib.error import HTTPError
 
 import pytest
 from packaging.requirements import Requirement
-from tests.apps.gateway.processes import ledger
+from packaging.version import Version
+from tests.apps.gateway.processes import ACME, ledger, whose
 from tests.apps.gateway.upstreams.small_tokenizer import write_tokenizer
 from tests.cluster.nodes import until
 from tests.project.installed import paid_call, running_dev
+
+from tallystick import KeyFile, write_key_file
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
 
@@ -69,18 +72,18 @@ class Place:
         return ran.stdout
 
 
-def lower_bounds(repository_root: Path) -> str:
+def lower_bounds(repository_root: Path, *, with_extras: bool = True) -> str:
     """Returns a requirements file with the oldest allowed version of each direct dependency."""
     project = tomllib.loads((repository_root / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    shipped = extras.keys() - {"dev", "docs", "loadtests"}
+    shipped = extras.keys() - {"dev", "docs", "loadtests"} if with_extras else ()
     declared = {*project["dependencies"]}.union(*(extras[each] for each in shipped))
-    lines = []
+    bounds = {}
     for requirement in map(Requirement, sorted(declared)):
         if requirement.name != "tallystick":
             (bound,) = (each.version for each in requirement.specifier if each.operator == ">=")
-            lines.append(f"{requirement.name}=={bound}\n")
-    return "".join(lines)
+            bounds[requirement.name] = max(bound, bounds.get(requirement.name, "0"), key=Version)
+    return "".join(f"{name}=={bound}\n" for name, bound in bounds.items())
 
 
 @pytest.fixture(scope="module")
@@ -212,6 +215,59 @@ def run_readme_example(place: Place, repository_root: Path) -> None:
 
 def test_the_example_of_the_readme_runs(place: Place, repository_root: Path) -> None:
     run_readme_example(place, repository_root)
+
+
+@pytest.mark.extended
+def test_the_sdk_pays_at_its_lower_bounds(tmp_path: Path, repository_root: Path) -> None:
+    """Without the servers' extras, the bounds are lower. This also pays from a real DataFrame."""
+    oldest, bounds = (
+        Place(tmp_path, repository_root),
+        lower_bounds(repository_root, with_extras=False),
+    )
+    assert {"grpcio==1.76", "protobuf==6.31.1"} <= set(bounds.split())
+    venv.create(tmp_path / "environment")
+    (tmp_path / "oldest.txt").write_text(bounds)
+    oldest.variables |= {"PIP_CONSTRAINT": "oldest.txt", "TALLYSTICK_CORE": "no"}
+    oldest.run(
+        *oldest.pip,
+        "install",
+        "-q",
+        "--no-compile",
+        "pandas",
+        "grpcio-tools==1.76",
+        str(repository_root),
+    )
+    sources = repository_root / "proto"
+    for source in sources.glob("*/v1/*.proto"):
+        oldest.run(
+            "python",
+            "-m",
+            "grpc_tools.protoc",
+            f"-I{sources}",
+            "--python_out=environment",
+            str(source),
+        )
+        module = source.with_name(f"{source.stem}_pb2.py").relative_to(sources)
+        assert (tmp_path / "environment" / module).read_text() == (sources / module).read_text()
+    with ledger(tmp_path / "tallystick-cluster", 1):
+        acme = KeyFile(ACME, whose(tmp_path / "tallystick-cluster", "acme"))
+        write_key_file(tmp_path / "acme.key", acme)
+        run_readme_example(oldest, repository_root)
+        assert oldest.run("sh", "-c", 'python -c "$0" 2>&1', _PAY_FROM_A_FRAME) == "55\n"
+
+
+_PAY_FROM_A_FRAME = """
+import pandas, tallystick
+with tallystick.Client.from_profile(key="acme.key") as client:
+    payee = client.accounts.open("USD").hex
+    frame = pandas.DataFrame({"payer": "acme.usd", "payee": payee, "amount": [2, 1, 3]})
+    frame = frame[frame.amount > 1]
+    before = client.accounts.balance("acme.usd")
+    client.payments.transfer_many(frame.payer, frame.payee, frame.amount)
+    for _ in range(10):  # enough for a direct connection
+        client.payments.transfer("acme.usd", payee, frame.amount.sum())
+    print(before - client.accounts.balance("acme.usd"))
+"""
 
 
 @pytest.mark.extended

@@ -143,7 +143,8 @@ class PersistentStream:
     async def _discover_direct_port(self, call: "Call") -> None:
         if self._is_new:
             self._is_new = False
-            metadata = dict(await call.initial_metadata() or ())
+            # In older versions of grpcio, `dict` takes the pairs of a `Metadata` for its keys.
+            metadata = dict(iter(await call.initial_metadata() or ()))
             port = str(metadata.get(wire.LINKS_KEY, ""))
             raft_id = str(metadata.get(wire.LINKS_NODE_KEY, ""))
             name = f"node-{raft_id}" if _RAFT_ID.fullmatch(raft_id) else ""
