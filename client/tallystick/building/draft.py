@@ -8,8 +8,9 @@ The IDs of new objects are known before anything is sent:
     receipt = await client.submit(draft.seal(atomic=True))
 """
 
+import operator
 from collections.abc import Callable
-from typing import Final, ParamSpec, Protocol, TypeVar
+from typing import Final, ParamSpec, Protocol, SupportsIndex, TypeVar
 
 from tallystick.building.encoded_records import record_at
 from tallystick.building.envelopes import Stored, Unsigned
@@ -206,11 +207,15 @@ def build(make: Callable[_P, _R], *args: _P.args, **kwargs: _P.kwargs) -> _R:
         raise problem from error
 
 
-def require_amount(amount: int) -> int:
-    """Returns `amount`, or raises TypeError if it is not an int.
+def require_amount(amount: SupportsIndex) -> int:
+    """Returns an integer, such as NumPy's, as an int. Raises TypeError for anything else.
 
-    Floats lose precision, and a bool is always a mistake.
+    Floats lose precision, and a bool or an enum member is always a mistake.
     """
-    if type(amount) is not int:
-        raise TypeError(f"an amount must be an int in minor units, not {type(amount).__name__}")
-    return amount
+    if type(amount) is int:
+        return amount
+    kind = type(amount).__name__
+    # In older versions of NumPy, its bool converts to an index.
+    if isinstance(amount, int) or kind in {"bool", "bool_"} or not hasattr(amount, "__index__"):
+        raise TypeError(f"an amount must be an int in minor units, not {kind}")
+    return operator.index(amount)

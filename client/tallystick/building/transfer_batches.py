@@ -78,8 +78,7 @@ class TransferColumns:
     def _encode_rows(self, start: int, end: int, random_bytes: Callable[[int], bytes]) -> bytes:
         amounts, ids = self.amounts[start:end], slice(start * ID_BYTES, end * ID_BYTES)
         if not isinstance(amounts, array):
-            for amount in amounts:
-                require_amount(amount)
+            amounts = [*map(require_amount, amounts)]
         return build(
             bulk.transfers,
             self.debits[ids],

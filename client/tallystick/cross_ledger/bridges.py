@@ -326,6 +326,7 @@ class Bridges(Resource):
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         account, introduced = self._ids.account(from_account), self._resolve_payee(payee, amount)
+        amount = require_amount(amount)
         destination = Destination.of(introduced.ledger_id, introduced.account, amount)
         time = TimeLeft(deadline_s)
         try:

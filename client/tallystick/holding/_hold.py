@@ -34,7 +34,13 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.holding._prices import ModelPrices, PriceCache
-from tallystick.holding._submissions import PayeeRecord, closes_hold, describe, require_served_usage
+from tallystick.holding._submissions import (
+    PayeeRecord,
+    closes_hold,
+    describe,
+    require_served_usage,
+    require_source,
+)
 from tallystick.holding.sizing import Sizing, WorstCase
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.price_lines import STANDARD
@@ -320,7 +326,9 @@ class Hold:
 
     def _begin_observing(self, source: CaptureSource) -> None:
         """Ensures that usage is captured even if the hold's `with` statement never exits."""
-        self._source = source
+        if source is not self._source:
+            require_source(source)
+            self._source = source
         if self._payee is not None:
             self._renewer = self._connection.holds.renewer
             self._renewer.record_use(self)
@@ -435,6 +443,7 @@ class Hold:
             signer: The payee's signer. Defaults to the `payee` passed to `reserve`.
         """
         payee = self._signer_or_payee(signer)
+        require_source(source)
         amount, usage = require_amount(amount), require_served_usage(usage)
         record = build(Capture, self.id, amount, source, final, usage=usage)
         async with self._capture_lock:

@@ -112,3 +112,8 @@ def require_served_usage(usage: object) -> ServedUsage | None:
         f"usage must be a ServedUsage, not {type(usage).__name__}: convert it with card.served(), "
         "or call capture_usage() or observe_usage()"
     )
+
+
+def require_source(source: object) -> None:
+    if not isinstance(source, int):
+        raise TypeError(f"source must be a CaptureSource, not {type(source).__name__}")

@@ -51,7 +51,7 @@ class Voucher:
 
     def __post_init__(self) -> None:
         """Raises InvalidArgument for an invalid field, or TypeError for a non-int amount."""
-        require_amount(self.cumulative)
+        object.__setattr__(self, "cumulative", require_amount(self.cumulative))
         parts = (self.ledger_id, self.channel, *self._amount)
         build(vouchers.voucher_bytes, *parts)  # validates the ledger ID, which the record omits
         build(VoucherRecord, *parts[1:], self.signature)

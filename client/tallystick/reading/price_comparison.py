@@ -23,6 +23,7 @@ from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from tallystick.building.draft import require_amount
 from tallystick.errors import InvalidArgument
 from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.price_lines import STANDARD
@@ -280,7 +281,7 @@ class ListedCard:
             _sorted_specific_names(by_region),
             end_user,
             overrun,
-            debt_limit,
+            require_amount(debt_limit),
         )
         if is_plain:
             self._terms[key] = terms

@@ -201,7 +201,7 @@ class Channels(Resource):
             key,
             payer_account,
             payee_account,
-            deposit,
+            require_amount(deposit),
             receipt,
         )
 

@@ -41,7 +41,13 @@ from tallystick.errors import (
 )
 from tallystick.holding._hold import WORST_CASE, AwaitReceipt, ServedHold
 from tallystick.holding._prices import PriceCache
-from tallystick.holding._submissions import PayeeRecord, Settlement, describe, require_served_usage
+from tallystick.holding._submissions import (
+    PayeeRecord,
+    Settlement,
+    describe,
+    require_served_usage,
+    require_source,
+)
 from tallystick.holding.pricing import Priced, mandated
 from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing
@@ -434,6 +440,7 @@ class Holds(Resource):
             NotPriced: The card has no price for a meter that was used.
         """
         hold = self._ids.plain(HoldId, hold)
+        require_source(source)
         billed, usage = require_amount(amount), require_served_usage(usage)
         record = build(
             Capture, hold, billed, source, final, occurred_at_ns, usage, destination, delivered

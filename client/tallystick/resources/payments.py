@@ -159,6 +159,8 @@ class Payments(Resource):
         """
         if atomic and len(amounts) > MAX_RECORDS:
             raise InvalidArgument(f"An atomic batch can contain at most {MAX_RECORDS} transfers.")
+        if hasattr(amounts, "dtype"):  # a DataFrame's column is indexed by label, not by position
+            amounts = list(amounts)
         columns = TransferColumns(
             self._concat_ids(debit_accounts),
             self._concat_ids(credit_accounts),

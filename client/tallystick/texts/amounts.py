@@ -13,8 +13,9 @@ thousand. Nothing is rounded, and all arithmetic uses ints.
 import re
 import unicodedata
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, SupportsInt
 
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.limits import MAX_AMOUNT, MAX_UNIT_EXPONENT
@@ -110,12 +111,28 @@ def format_amount(steps: int, symbol: str, exponent: int) -> str:
     """Formats an amount in minor units, such as `12.50 USD`.
 
     Shows at least two decimals if the unit has them, and no further trailing zeros.
+
+    Raises:
+        InvalidArgument: The amount is not a whole number.
     """
+    steps = _whole_number(steps)
     sign, digits = "-" if steps < 0 else "", str(abs(steps)).rjust(exponent + 1, "0")
     point = len(digits) - exponent
     whole = digits[:point]
     fraction = digits[point:].rstrip("0").ljust(min(2, exponent), "0")
     return f"{sign}{whole}{'.' + fraction if fraction else ''} {symbol}".rstrip()
+
+
+def _whole_number(amount: SupportsInt) -> int:
+    """Converts a number without a fraction, such as the `Decimal` of an SQL sum, to an int."""
+    if type(amount) is int:
+        return amount
+    with suppress(ValueError, OverflowError):  # it is not finite
+        if str(amount) not in {"True", "False"} and int(amount) == amount:
+            return int(amount)
+    raise InvalidArgument(
+        f"Invalid amount: {amount!r}.", advice="Expected a whole number of minor units."
+    )
 
 
 def _to_minor_units(
