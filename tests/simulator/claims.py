@@ -10,6 +10,7 @@ in the log. A restore starts a new *history*, and the log of each history is kep
 | not paid, NEVER, or nothing was sent | no such record, then or later |
 | `retryable` | at most one record, although the program repeats the call |
 | the key is not used | no record that was acknowledged before, in the same history |
+| this is your shared hold | a hold with that ID and the caller's amount |
 | NOT_YET | a decision in the end |
 """
 
@@ -51,6 +52,7 @@ class Claims:
         self._simulation, self._payers = simulation, payers
         self.histories: list[list[bytes]] = []
         self.names: dict[int, str] = {}  # how each amount is paid
+        self.hold_ids: dict[int, bytes] = {}  # of the shared holds, by amount
         self._paid: list[tuple[int, int | None, range]] = []
         self._not_paid: list[tuple[int, slice, str]] = []
 
@@ -94,6 +96,9 @@ class Claims:
                         if len(places[amount]) > 1 and record.KIND not in _TOTALS:
                             what = f"{self.names[amount]} of {amount} was paid twice"
                             self._simulation.checks.fail(what)
+        for amount, hold in self.hold_ids.items():
+            if places[amount] and getattr(state.holds.get(hold), "maximum", 0) != amount:
+                self._simulation.checks.fail(f"the shared hold of {amount} has another ID")
         return places
 
     def _amount_of(self, record) -> int:
@@ -265,6 +270,18 @@ class Programs:
         capture = self._payers.capture_shared
         await asyncio.gather(*(self.pay("shared capture", capture) for _ in range(5)))
 
+    async def shared_holds(self) -> None:
+        """Places holds that share an envelope, with different deadlines. Some are rejected."""
+
+        async def place(amount: int, **options) -> ts.Receipt:
+            noted = []
+            hold = await self._payers.reserve_shared(amount, note_id=noted.append, **options)
+            assert hold.id == noted[-1]
+            self._claims.hold_ids[amount] = hold.id
+            return hold.receipt
+
+        await asyncio.gather(*(self.pay("shared hold", place) for _ in range(5)))
+
     async def _retry(self, call):
         while True:
             try:
@@ -384,10 +401,10 @@ async def check_claims(simulation: Simulation) -> None:
                 tasks.append(simulation.start(next(turns)()))
                 await simulation.sleep(chance.uniform(0, round_trip_s / 2))
             tasks += [simulation.start(each()) for each in (programs.stream, transfer, transfer)]
-            tasks.append(simulation.start(programs.shared_captures()))
+            tasks += map(simulation.start, (programs.shared_captures(), programs.shared_holds()))
             await simulation.sleep(round_trip_s / 4)
             await outage()
-            tasks.append(simulation.start(programs.shared_captures()))
+            tasks += map(simulation.start, (programs.shared_captures(), programs.shared_holds()))
             tasks += [simulation.start(each()) for each in (next(turns), next(turns), transfer)]
             await simulation.sleep(chance.choice((0.3, 3.0, VALID_S + 1, VALID_S + 12)))
             simulation.repair()

@@ -23,7 +23,9 @@ class Payers:
         self.simulation = simulation
         self.payer, self.payee = (each.signer for each in simulation.customers.parties[:2])
         self.client = client = simulation.client(self.payer)
-        self.provider = simulation.client(self.payee, batch_captures=True, valid_for_s=VALID_S)
+        self.provider = simulation.client(
+            self.payee, batch_captures=True, batch_holds=True, valid_for_s=VALID_S
+        )
         self.unit = unit = simulation.founded.unit
         self.operator = simulation.client(simulation.ledger.operator)
         coin = (await self.operator.units.create("COIN", 0, self.payer.principal)).id
@@ -134,6 +136,10 @@ class Payers:
 
     async def capture_shared(self, amount: int, **options) -> ts.Receipt:
         return await self.provider.holds.capture(self._hold.id, amount, **options)
+
+    def reserve_shared(self, amount: int, **options) -> ts.Reservation:
+        keys = {"signer": self.payer, "payee": self.payee}
+        return self.provider.holds.reserve(*self.accounts, amount, **keys, **options)
 
     def _usage(self, count: int) -> ts.ServedUsage:
         return ts.ServedUsage(lines=((self._meter, count),))
