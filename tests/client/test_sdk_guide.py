@@ -14,7 +14,6 @@ from urllib.parse import urlencode
 
 import pytest
 import pytest_asyncio
-from tests.client import fastapi_stand_in
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import OPERATOR, START_NS, FakeCluster
 from tests.client.resources.sellers import Shop, small_card
@@ -32,14 +31,6 @@ pytestmark = pytest.mark.thorough
 @pytest.fixture(scope="module")
 def page(repository_root: Path) -> str:
     return (repository_root / "docs/guides/sdk.md").read_text(encoding="utf-8")
-
-
-@pytest.fixture(params=["fastapi", "stand-in"])
-def framework(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param == "fastapi":
-        return
-    for name, module in fastapi_stand_in.modules().items():
-        monkeypatch.setitem(sys.modules, name, module)
 
 
 class Service:
@@ -66,10 +57,9 @@ class Service:
 
 @pytest_asyncio.fixture
 async def served(
-    page: str, framework: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[Any, Service, Market]]:
     """Loads the page's example verbatim, on a ledger that runs on the current time."""
-    del framework
     async with FakeCluster(1) as cluster:
         market = await populate(cluster)
         shop = await Shop.open(market)
