@@ -133,3 +133,12 @@ async def test_daily_quota_error_reports_the_reset_time_immediately(market: Mark
     assert isinstance(error, errors.Overloaded)
     assert error.retry_after_s == 7_200
     assert "which resets at " in error.message
+
+
+@pytest.mark.parametrize("batch_holds", [False, True])
+async def test_an_expired_hold_is_signed_again_under_a_new_id(market, batch_holds):
+    market.client._connection.batch_holds, noted = batch_holds, []
+    run_ahead(market)
+    accounts = market.payer_account, market.payee_account
+    hold = await market.client.holds.reserve(*accounts, 1, note_id=noted.append)
+    assert noted[1:] == [hold.id] == [row.hold for row in market.cluster.ledger.state.holds]

@@ -10,7 +10,7 @@ the payee's key reads the payee's quotas, and sets aside:
 
 The rest is the *surplus*. A client admits holds against half of it and then reads again, so reads
 are rare far from a quota, and frequent near it. Captures, releases and extensions never wait here.
-Shared captures are told how long to wait for each other, which grows as the surplus shrinks.
+Shared captures wait longer for each other as the surplus shrinks.
 
 | the read | a new hold |
 |---|---|
