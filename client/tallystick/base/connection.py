@@ -417,6 +417,10 @@ class Connection:
             return await self._check_receipt(receipt, submission.draft(), submission.time)
         return receipt
 
+    def needs_no_check(self, receipt: Receipt) -> bool:
+        """Whether `complete` would return this receipt at once."""
+        return not receipt.result_bytes and not self._confirmer.is_ahead(receipt.timestamp_ns)
+
     async def _resend(self, submission: Submission, error: TooLate) -> Receipt:
         """Sends a submission once more if it expired because the local clock lags, or raises.
 

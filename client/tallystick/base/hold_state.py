@@ -1,6 +1,5 @@
 """What the holds of one client share on one event loop."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 
 from tallystick.base.hold_admission import HoldAdmission
@@ -27,7 +26,6 @@ class HoldState:
     ) -> None:
         options = {"batch_captures": batch_captures, "batch_holds": batch_holds}
         unused_options = [name for name, is_on in options.items() if not is_on]
-        self.loop = asyncio.get_running_loop()
         self.admission = HoldAdmission(read_quotas, now_ns, unused_options)
         self.renewer = HoldRenewer(background_tasks)
         self.capture_batcher = EnvelopeBatcher(submitter) if batch_captures else None

@@ -11,10 +11,10 @@ Invariants:
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import cached_property
-from typing import Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
 from tallystick.base.hold_renewal import HoldRenewer, charging
@@ -34,8 +34,9 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.holding._prices import ModelPrices, PriceCache
-from tallystick.holding._submissions import (
+from tallystick.holding._settlement import (
     PayeeRecord,
+    Settlement,
     closes_hold,
     describe,
     require_served_usage,
@@ -46,6 +47,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
+from tallystick.transport.retry import NO_DEADLINE
 from tallystick_ledger.ids import NO_ID, NS_PER_S, HoldId, TimestampNs
 from tallystick_ledger.records import (
     Capture,
@@ -60,8 +62,6 @@ from tallystick_ledger.state_rows import HoldRow
 
 # Asks the payer to extend a hold; the payer may refuse, or add less.
 AskPayer: TypeAlias = Callable[[HoldId, int], Awaitable[None]]
-# Waits for a capture or release that has been sent. It can be called again after a cancellation.
-AwaitReceipt: TypeAlias = Callable[[], Awaitable[Receipt]]
 WORST_CASE: Final = WorstCase()
 
 
@@ -71,10 +71,10 @@ class HoldRecords(Protocol):
     _connection: Connection
     _prices: PriceCache
 
-    def _send_for_hold(
-        self, record: PayeeRecord, payee: Signer, expires_at_ns: int
-    ) -> AwaitReceipt:
-        """Sends a capture or a release."""
+    def _call_override(
+        self, record: PayeeRecord, payee: Signer
+    ) -> Coroutine[Any, Any, Receipt] | None:
+        """Passes a record to a program's own `capture` or `release`, if it has one."""
 
     async def extend(
         self,
@@ -151,10 +151,10 @@ class Hold:
         self._priced_usage: tuple[int, bytes] | None = None  # the cost and the encoded usage
         self._captured_usage = b""
         self._capture_receipt: Receipt | None = None
-        self._abandoned_capture: asyncio.Task[Receipt] | None = None
         self._growth_error: TallystickError | None = None
         self._renewer: HoldRenewer | None = None  # once it tracks this hold
-        self._capture_lock = asyncio.Lock()
+        self._settling_on: asyncio.AbstractEventLoop | None = None  # while a capture is pending
+        self._queue: tuple[asyncio.Event, ...] = ()  # the calls that wait for it, in order
         self.life_s = self.left_s()
 
     @cached_property
@@ -319,7 +319,8 @@ class Hold:
         self._unpriced_usage = None
         priced = prices.price(counted, tier, region, terms, self._created_at_ns)
         is_covered = self._store_priced(priced, terms)
-        if await self._reserve_for(priced[0]):
+        if self._sizing is not WORST_CASE or self._is_renewal_due():
+            await self._reserve_for(priced[0])
             is_covered = self._store_priced(priced, terms)
         if not is_covered:
             raise self._cut(self._observed) from self._growth_error
@@ -356,19 +357,17 @@ class Hold:
         own, record = self._connection, self._record.to_record()
         return HoldExhausted(covered, format_amount(covered, record, own.ids, own.card_cache))
 
-    async def _reserve_for(self, amount: int) -> bool:
-        """Increases or renews the hold to cover `amount`, and returns whether it has grown."""
-        before = self.maximum
-        more = self._sizing.more(amount, before, self._ceiling)
+    async def _reserve_for(self, amount: int) -> None:
+        """Increases or renews the hold to cover `amount`, and records any failure."""
+        more = self._sizing.more(amount, self.maximum, self._ceiling)
         try:
-            if more and (self._growth_error is None or amount > before):
+            if more and (self._growth_error is None or amount > self.maximum):
                 self._growth_error = None
                 await self._grow(more)
             elif self._is_renewal_due():
                 await self._grow(0)
         except (FundsRefused, ConnectionFailed, OutcomeUnknown, Refused) as error:
             self._growth_error = error
-        return self.maximum > before
 
     def keep_open(self) -> None:
         """Starts renewing the hold automatically, if this process is the payer."""
@@ -386,10 +385,9 @@ class Hold:
     async def charge_so_far(self) -> None:
         """Captures the usage observed so far, if the payee's key is available."""
         if self._payee is not None:
-            async with self._capture_lock:
-                await self._catch_up()
-                if self._is_open and (record := self._next_capture(final=False)):
-                    await self._settle(record, self._payee)
+            await self._catch_up()
+            if self._is_open and (record := self._next_capture(final=False)):
+                await self._settle(record, self._payee)
 
     async def _grow(self, additional: int) -> None:
         await self.extend(additional, expires_in_s=self.life_s if self._is_renewal_due() else None)
@@ -446,23 +444,12 @@ class Hold:
         require_source(source)
         amount, usage = require_amount(amount), require_served_usage(usage)
         record = build(Capture, self.id, amount, source, final, usage=usage)
-        async with self._capture_lock:
-            await self._wait_for_abandoned_capture()
-            self._source = source
-            return await self._settle(record, payee)
+        self._source = source
+        return await self._settle_in_order(record, payee)
 
     async def release(self, *, signer: Signer | None = None) -> Receipt:
         """Closes the hold and returns the uncaptured funds to the payer."""
-        payee = self._signer_or_payee(signer)
-        if self._capture_lock.locked() or self._abandoned_capture:
-            work = self._release_after_captures(payee)
-            return await self._connection.background_tasks.run_shielded(work, "Releasing a hold")
-        return await self._release_after_captures(payee)
-
-    async def _release_after_captures(self, payee: Signer) -> Receipt:
-        async with self._capture_lock:
-            await self._wait_for_abandoned_capture()
-            return await self._settle(Release(self.id), payee)
+        return await self._settle_in_order(Release(self.id), self._signer_or_payee(signer))
 
     async def end(self, *, is_complete: bool = True) -> Receipt | None:
         """Captures observed usage and releases the rest, if the payee's key is available.
@@ -480,7 +467,7 @@ class Hold:
         Raises:
             HoldExpired: The hold expired before all observed usage was captured.
         """
-        if is_complete and not self._is_cut and self._observed:
+        if self._sizing is not WORST_CASE and is_complete and not self._is_cut and self._observed:
             self._sizing.learn(self.payee_account, self._observed)
             self._sizing = WORST_CASE  # so that a second call does not record the cost again
         if self._payee is None or self._record.destination is not None:
@@ -488,12 +475,10 @@ class Hold:
                 self._renewer.forget(self)
             return self._capture_receipt
         try:
-            async with self._capture_lock:
-                if self._abandoned_capture or self._unpriced_usage:
-                    await self._catch_up()
-                if self._is_open:
-                    record = self._next_capture(final=True) or Release(self.id)
-                    await self._settle(record, self._payee)
+            if self._settling_on or self._queue or self._unpriced_usage:
+                await self._catch_up()
+            if self._is_open:
+                await self._settle(self._next_capture(final=True) or Release(self.id), self._payee)
         except HoldExpired:
             self._on_closed()  # expiry released the rest, which is fine unless usage was lost
             if self._observed > self._captured:
@@ -504,20 +489,30 @@ class Hold:
             raise
         return self._capture_receipt
 
-    async def _wait_for_abandoned_capture(self) -> None:
-        if self._abandoned_capture is not None and not self._abandoned_capture.done():
-            await asyncio.wait([self._abandoned_capture])
-        self._abandoned_capture = None
-
     async def _catch_up(self) -> None:
-        """Finishes the capture and the pricing that interrupted calls have left."""
-        await self._wait_for_abandoned_capture()
+        """Prices the usage that an interrupted call has left, and waits for earlier captures."""
         terms = self._record.terms
         if self._is_open and self._unpriced_usage and terms is not None:
             prices = await self._read_prices(terms)
             unpriced, self._unpriced_usage = self._unpriced_usage, None
             if unpriced:  # or `observe_usage` has priced it meanwhile
                 self._store_priced(prices.price(*unpriced, terms, self._created_at_ns), terms)
+        await self._wait_in_queue(self._join_queue())
+
+    def _join_queue(self) -> asyncio.Event:
+        self._queue += (asyncio.Event(),)
+        return self._queue[-1]
+
+    async def _wait_in_queue(self, place: asyncio.Event) -> None:
+        """Returns when no earlier capture is left. The caller must send without another wait."""
+        try:
+            while self._queue[0] is not place or self._settling_on is asyncio.get_running_loop():
+                place.clear()
+                await place.wait()
+        finally:
+            self._queue = tuple(each for each in self._queue if each is not place)
+            if self._queue:
+                self._queue[0].set()
 
     def _next_capture(self, *, final: bool) -> Capture | PricedCapture | None:
         """Returns the capture of the observed usage, or None if there is nothing new."""
@@ -529,22 +524,36 @@ class Hold:
             return build(Capture, self.id, self._observed, self._source, final)
         return None
 
-    async def _settle(self, record: PayeeRecord, payee: Signer) -> Receipt:
-        """Sends a capture or a release. If the caller is cancelled, a task awaits the receipt."""
-        receipt = self._holds._send_for_hold(record, payee, self.expires_at_ns)  # noqa: SLF001
-        try:
-            return self._on_settled(record, await receipt())
-        except asyncio.CancelledError:
-            work = self._finish_abandoned(record, receipt)
-            self._abandoned_capture = self._connection.background_tasks.start(
-                work, describe(record)
-            )
-            raise
+    async def _settle_in_order(self, record: Capture | Release, payee: Signer) -> Receipt:
+        if not self._settling_on and not self._queue:
+            return await self._settle(record, payee)
+        place = self._join_queue()
 
-    async def _finish_abandoned(self, record: PayeeRecord, receipt: AwaitReceipt) -> Receipt:
-        return self._on_settled(record, await receipt())
+        async def settle() -> Receipt:
+            await self._wait_in_queue(place)
+            return await self._settle(record, payee)
 
-    def _on_settled(self, record: PayeeRecord, receipt: Receipt) -> Receipt:
+        return await self._connection.background_tasks.run_shielded(settle(), describe(record))
+
+    def _settle(self, record: PayeeRecord, payee: Signer) -> Awaitable[Receipt]:
+        """Sends a capture or a release, which ends even if the wait for it is cancelled."""
+        settlement = Settlement(
+            self._connection, record, payee, NO_DEADLINE, self.expires_at_ns, self._on_settled
+        )
+        override = self._holds._call_override(record, payee)  # noqa: SLF001
+        if override is None:
+            settlement.send()
+        else:
+            settlement.follow(override)
+        self._settling_on = self._connection.loop
+        return settlement.result
+
+    def _on_settled(self, record: PayeeRecord, receipt: Receipt | None) -> None:
+        self._settling_on = None
+        if self._queue:
+            self._queue[0].set()
+        if receipt is None:
+            return
         if isinstance(record, PricedCapture):
             self._captured_usage = record.usage
         if not isinstance(record, Release):
@@ -552,7 +561,6 @@ class Hold:
             self._capture_receipt = receipt
         if closes_hold(record):
             self._on_closed()
-        return receipt
 
     def _on_closed(self) -> None:
         self._is_open = False

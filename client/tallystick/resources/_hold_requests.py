@@ -3,21 +3,17 @@
 Invariants:
 
 1. A hold is signed again only after `TooLate`, or after its own confirmed rejection.
-2. `note_id` learns each ID before the hold is sent.
-3. If the caller is cancelled, or times out in a shared envelope, the hold that it has placed is
+2. If the caller is cancelled, or times out in a shared envelope, the hold that it has placed is
    released with the payee's key. A replayed hold belongs to an earlier call, and stays open.
 """
 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import copy_context
 from dataclasses import dataclass, replace
 
 from tallystick.base.connection import Connection
-from tallystick.base.hold_state import HoldState
 from tallystick.base.repeated_requests import compared, first_result, has_ended
-from tallystick.building.draft import Draft
 from tallystick.building.hold_records import ReserveRecord
 from tallystick.building.references import Reference
 from tallystick.errors import (
@@ -27,16 +23,16 @@ from tallystick.errors import (
     OutcomeUnknown,
     PayeeOverloaded,
     ReferenceUsed,
-    TallystickError,
 )
 from tallystick.holding._hold import Hold, HoldRecords
-from tallystick.holding._submissions import HoldSubmission
+from tallystick.holding._placement import SharedPlacement, SinglePlacement
 from tallystick.holding.sizing import Sizing, WorstCase
 from tallystick.keys.keyfile import Signer
 from tallystick.resources._default_payee import DefaultPayee
 from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.results import Receipt
 from tallystick.transport.retry import NO_DEADLINE, TimeLeft
+from tallystick.transport.shared_envelopes import EnvelopeBatcher
 from tallystick_ledger.ids import NS_PER_S, HoldId
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.records import Reserve
@@ -82,7 +78,7 @@ class HoldRequest:
             except PayeeOverloaded:
                 if not (self.replay and await self._is_key_used(time)):
                     raise
-            hold = await self._place(state, time)
+            hold = await self._place(state.hold_batcher, time)
         finally:
             connection.background_tasks.end_call(self)
             if quota is not None:
@@ -91,12 +87,18 @@ class HoldRequest:
             admission.on_placed(quota, hold.id, hold.expires_at_ns)
         return hold
 
-    async def _place(self, state: HoldState, time: TimeLeft) -> Hold:
+    async def _place(self, batcher: EnvelopeBatcher | None, time: TimeLeft) -> Hold:
         """Places the hold, retrying with smaller amounts if funds are insufficient."""
         record = self.record
         record.maximum = self.sizing.first(record.payee_account, self.maximum)
+        if record.unique or record.destination is not None or self.valid_for_s is not None:
+            batcher = None
         while True:
-            placement = _Placement(self, state, time)
+            placement = (
+                SinglePlacement(self, time)
+                if batcher is None
+                else SharedPlacement(self, time, batcher)
+            )
             placement.send()
             try:
                 receipt = await self.connection.complete(placement)
@@ -106,7 +108,7 @@ class HoldRequest:
             except ReferenceUsed as error:
                 return await self._first_hold(error, time)
             except OutcomeUnknown:
-                if placement.batcher is not None:
+                if batcher is not None:
                     self._abandon(placement)
                 raise
             except InsufficientFunds:
@@ -115,6 +117,15 @@ class HoldRequest:
                     raise
             else:
                 return self._wrap(placement.hold, receipt)
+
+    def dated_record(self) -> ReserveRecord:
+        """Returns the record for an attempt that starts now."""
+        record = self.record
+        if self.life_s is not None:
+            record.expires_at_ns = self.connection.time_in(self.life_s)
+        if record.maximum is not self.maximum or not 0 <= record.expires_at_ns <= MAX_U64:
+            record.check()
+        return record
 
     def _wrap(self, hold_id: HoldId, receipt: Receipt) -> Hold:
         hold = Hold(self.holds, hold_id, self.record, receipt, payer=self.signer, payee=self.payee)
@@ -151,56 +162,16 @@ class HoldRequest:
         hold.captured_before(row.captured)
         return hold
 
-    def _abandon(self, placement: "_Placement") -> None:
-        if not placement.indexes:
-            placement.complete(asyncio.CancelledError())  # so that it is never sent
-        else:
-            self.connection.background_tasks.start(self._release(placement), "Releasing a hold")
+    def _abandon(self, placement: SinglePlacement | SharedPlacement) -> None:
+        """Releases a hold that has no caller, once it is known that the hold may exist."""
 
-    async def _release(self, placement: "_Placement") -> None:
-        """Waits for the outcome of a hold that has no caller, and releases it if it may exist."""
-        while placement.outcome is None:
-            with suppress(TallystickError):
-                await placement.wait()
-        if isinstance(placement.outcome, Receipt):
-            may_exist = placement.outcome.ok
-        else:  # the failure of a second delivery says nothing about the first
-            may_exist = placement.batcher is not None
-        if may_exist and self.payee is not None and self.record.destination is None:
-            with suppress(HoldNotFound, HoldExpired):
-                await self.holds.release(placement.hold, signer=self.payee)
+        async def release() -> None:
+            if await placement.may_exist():
+                with suppress(HoldNotFound, HoldExpired):
+                    await self.holds.release(placement.hold, signer=self.payee)
 
-
-class _Placement(HoldSubmission[ReserveRecord]):
-    """The RESERVE for one amount. `hold` is its ID, once it has a place in an envelope."""
-
-    hold: HoldId
-
-    def __init__(self, request: HoldRequest, state: HoldState, time: TimeLeft) -> None:
-        connection, record = request.connection, request.record
-        may_share = not record.unique and record.destination is None and request.valid_for_s is None
-        batcher = state.hold_batcher if may_share else None
-        super().__init__(connection, state, record, request.signer, time, batcher)
-        self._request = request
-        # A shared envelope is filled outside the caller's task.
-        self._context = None if request.note_id is None else copy_context()
-
-    def send(self) -> None:
-        request = self._request
-        if request.life_s is not None:
-            self.record.expires_at_ns = self.connection.time_in(request.life_s)
-        if (
-            self.record.maximum is not request.maximum
-            or not 0 <= self.record.expires_at_ns <= MAX_U64
-        ):
-            self.record.check()
-        self._enqueue(request.valid_for_s)
-
-    def add_to(self, draft: Draft) -> None:
-        self.hold = HoldId(draft.next_id())
-        if self._context is not None and self._request.note_id is not None:
-            self._context.run(self._request.note_id, self.hold)
-        super().add_to(draft)
+        if not placement.withdraw() and self.payee is not None and self.record.destination is None:
+            self.connection.background_tasks.start(release(), "Releasing a hold")
 
 
 def _compared_without_size(error: ReferenceUsed, request: Reserve) -> ReferenceUsed:

@@ -20,11 +20,10 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
-from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from tallystick import limits
 from tallystick.base.connection import Connection
@@ -39,12 +38,11 @@ from tallystick.errors import (
     LookupFailed,
     ProtocolError,
 )
-from tallystick.holding._hold import WORST_CASE, AwaitReceipt, ServedHold
+from tallystick.holding._hold import WORST_CASE, ServedHold
 from tallystick.holding._prices import PriceCache
-from tallystick.holding._submissions import (
+from tallystick.holding._settlement import (
     PayeeRecord,
     Settlement,
-    describe,
     require_served_usage,
     require_source,
 )
@@ -64,7 +62,7 @@ from tallystick.resources.base import Resource
 from tallystick.resources.history import History
 from tallystick.resources.rows import read_pages
 from tallystick.results import Receipt
-from tallystick.transport.retry import NO_DEADLINE, TimeLeft
+from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -180,8 +178,9 @@ class Holds(Resource):
             MandateNotFound: The mandate does not exist or is not the signer's.
             MandateRefused: The mandate has ended, or open holds and charges would exceed its cap.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        check_replay(replay=replay, unique=unique)
+        if idempotency_key is not None or unique or replay:
+            reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+            check_replay(replay=replay, unique=unique)
         mandate = self._ids.plain(MandateId, mandate)
         if mandate != NO_ID:
             terms = terms or mandated(terms, mandate)  # which explains that they are required
@@ -521,7 +520,7 @@ class Holds(Resource):
         amount = card.price(terms.model, served, row.created_at_ns)
         source, occurred_at_ns = said
         record = build(Capture, hold, amount, source, final, occurred_at_ns, served)
-        receipt = await self._send(record, signer, TimeLeft(deadline_s), row.expires_at_ns).result()
+        receipt = await self._settle(record, signer, deadline_s, row.expires_at_ns)
         billed = min(amount, row.maximum) if terms.overrun is Overrun.CAP else amount
         return Priced(billed, receipt)
 
@@ -546,51 +545,36 @@ class Holds(Resource):
         hold = self._ids.plain(HoldId, hold)
         return await self._settle(build(Release, hold, reason), signer, deadline_s)
 
-    async def _settle(
-        self, record: Capture | Release, signer: Signer | None, deadline_s: float | None
-    ) -> Receipt:
-        settlement = self._send(record, signer, TimeLeft(deadline_s))
-        try:
-            return await settlement.result()
-        except asyncio.CancelledError:
-            self._connection.background_tasks.start(settlement.result(), describe(record))
-            raise
-
-    def _send(
+    def _settle(
         self,
-        record: PayeeRecord,
+        record: Capture | Release,
         signer: Signer | None,
-        time: TimeLeft,
+        deadline_s: float | None,
         expires_at_ns: int | None = None,
-    ) -> Settlement:
-        state = self._connection.holds
-        settlement = Settlement(
-            self._connection, state, record, signer, time, state.capture_batcher
-        )
-        settlement.expires_at_ns = expires_at_ns
+    ) -> Awaitable[Receipt]:
+        time = TimeLeft(deadline_s)
+        settlement = Settlement(self._connection, record, signer, time, expires_at_ns)
         settlement.send()
-        return settlement
+        return settlement.result
 
-    def _send_for_hold(
-        self, record: PayeeRecord, payee: Signer, expires_at_ns: int
-    ) -> AwaitReceipt:
-        """Sends a `Hold` object's record, through an override of `capture` or `release` if any."""
+    def _call_override(
+        self, record: PayeeRecord, payee: Signer
+    ) -> Coroutine[Any, Any, Receipt] | None:
+        """Passes a `Hold` object's record to a program's own `capture` or `release`, if any."""
         method = self.release if isinstance(record, Release) else self.capture
         if getattr(method, "__func__", None) in _OWN_METHODS:
-            return self._send(record, payee, NO_DEADLINE, expires_at_ns).result
+            return None
         if isinstance(record, Release):
-            work = self.release(record.hold, signer=payee)
-        else:
-            usage = record.to_record().usage if isinstance(record, PricedCapture) else record.usage
-            work = self.capture(
-                record.hold,
-                record.amount,
-                final=record.final,
-                source=record.source,
-                usage=usage,
-                signer=payee,
-            )
-        return partial(asyncio.shield, self._connection.background_tasks.spawn(work))
+            return self.release(record.hold, signer=payee)
+        usage = record.to_record().usage if isinstance(record, PricedCapture) else record.usage
+        return self.capture(
+            record.hold,
+            record.amount,
+            final=record.final,
+            source=record.source,
+            usage=usage,
+            signer=payee,
+        )
 
     async def get(
         self,

@@ -1,8 +1,8 @@
 """Runs captures and other work that must finish even if the caller is cancelled.
 
 When a customer disconnects, a web framework cancels the request's task, including any `await` in a
-`finally` block. A task then takes over the capture, and its errors are logged to the `tallystick`
-logger. `client.close()` waits for these tasks, and for the calls that would need one.
+`finally` block. Captures and releases go on regardless, and their errors are then logged to the
+`tallystick` logger. `client.close()` waits for them.
 """
 
 import asyncio
@@ -49,8 +49,8 @@ class BackgroundTasks:
         return task.result()
 
     def begin_call(self, call: object) -> None:
-        """Makes `close` wait for work in the caller's own task, until `end_call`."""
-        self._calls[call] = None
+        """Makes `close` wait for work that has no task of its own, until `end_call`."""
+        self._calls.setdefault(call)
 
     def end_call(self, call: object) -> None:
         if ended := self._calls.pop(call, None):

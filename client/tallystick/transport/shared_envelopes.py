@@ -19,18 +19,26 @@ from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from tallystick import limits
-from tallystick.building.draft import Draft
+from tallystick.building.draft import Draft, Encodable
 from tallystick.building.envelopes import Unsigned
+from tallystick.environment import Environment
 from tallystick.errors import OutcomeUnknown, RecordRefused
 from tallystick.keys.keyfile import Signer
 from tallystick.results import Receipt, part_of_receipt
+from tallystick.transport.retry import TimeLeft
 from tallystick.transport.submitter import Submitter
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
 
-NO_PLACE: Final = range(0)
+_NO_PLACE: Final = range(0)
+
+
+class Sender(Protocol):
+    environment: Environment
+    valid_for_s: float
+    loop: asyncio.AbstractEventLoop | None
 
 
 class PendingRecord:
@@ -38,19 +46,21 @@ class PendingRecord:
 
     Attributes:
         encoded: The record with its CONT records.
-        timeout_s: How long its caller waits for a shared envelope.
+        timeout_s: How long its caller waits.
         indexes: Its place in the envelope. Empty until it has one.
         valid_until_ns: The envelope's expiry.
         outcome: The receipt of this record alone, or its error. None while it is pending.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.encoded = b""
-        self.timeout_s = 0.0
-        self.indexes = NO_PLACE
+    def prepare(self, record: Encodable, sender: Sender, time: TimeLeft) -> None:
+        """Starts an attempt. Encoding the record here keeps any error from its neighbors."""
+        self.encoded = record.encode(sender.environment.random_bytes(record.nonce_bytes))
+        left_s = time.left_s
+        self.timeout_s = sender.valid_for_s + limits.DECISION_MARGIN_S if left_s is None else left_s
+        self.indexes = _NO_PLACE
         self.valid_until_ns = 0
         self.outcome: Receipt | BaseException | None = None
-        self._loop = loop
+        self._loop = sender.loop
         self._waiter: asyncio.Future[Receipt] | None = None
 
     def add_to(self, draft: Draft) -> None:

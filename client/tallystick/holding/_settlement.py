@@ -1,0 +1,144 @@
+"""A capture or release on its way to the ledger, in its own envelope or in a shared one.
+
+Callbacks drive it, so it ends whether or not its caller still waits, and `client.close()` waits for
+it. Only an outcome other than a plain success takes a task, which checks or resends it.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeAlias
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.building.draft import Draft
+from tallystick.building.hold_records import PricedCapture
+from tallystick.keys.keyfile import Signer
+from tallystick.results import Receipt
+from tallystick.transport.background_tasks import log_failure
+from tallystick.transport.retry import TimeLeft
+from tallystick.transport.shared_envelopes import PendingRecord
+from tallystick_ledger.records import Capture, Release, ServedUsage
+
+PayeeRecord: TypeAlias = Capture | PricedCapture | Release
+
+
+class Settlement(PendingRecord):
+    """A `Submission` of a payee's record. Start it with `send` or `follow`.
+
+    Attributes:
+        result: Receives the receipt or the error. If it is cancelled, an error is logged instead.
+        expires_at_ns: The hold's expiry, if the caller knows it.
+        on_end: Called with the record and its receipt, or None after an error.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        record: PayeeRecord,
+        signer: Signer | None,
+        time: TimeLeft,
+        expires_at_ns: int | None = None,
+        on_end: Callable[[PayeeRecord, Receipt | None], None] | None = None,
+    ) -> None:
+        self._connection = connection
+        self._state = connection.holds
+        self._record = record
+        self._signer = signer
+        self.time = time
+        self.expires_at_ns = expires_at_ns
+        self.on_end = on_end
+        self.result: asyncio.Future[Receipt] = asyncio.Future(loop=connection.loop)
+        self._own_draft: Draft | None = None
+        self._has_task = False
+
+    def send(self) -> None:
+        connection, batcher = self._connection, self._state.capture_batcher
+        self.prepare(self._record, connection, self.time)
+        if batcher is None:
+            draft = self._own_draft = connection.draft(self._signer, None)
+            self.add_to(draft)
+            delivery = connection.submitter.begin(draft.unsigned(), self.time.left_s)
+            asyncio.ensure_future(delivery).add_done_callback(self._on_delivered)
+        else:
+            signer, delay_s = connection.signers.get(self._signer), 0.0
+            if self.timeout_s >= limits.URGENT_CAPTURE_S:
+                admission, hold = self._state.admission, self._record.hold
+                delay_s = admission.capture_delay_s(signer, hold, self.expires_at_ns)
+            batcher.add(self, signer, connection.shared_draft, delay_s)
+        connection.background_tasks.begin_call(self)
+
+    def follow(self, work: Coroutine[Any, Any, Receipt]) -> None:
+        """Runs `work` in a task, and ends with its outcome."""
+        self._has_task = True
+        self._connection.background_tasks.spawn(work).add_done_callback(self._on_task_done)
+
+    def draft(self) -> Draft:
+        return self._own_draft or self._connection.draft_like(self._record, self._signer)
+
+    def wake(self, result: Receipt | BaseException) -> None:
+        if self._has_task:
+            super().wake(result)
+        elif isinstance(result, Receipt) and self._connection.needs_no_check(result):
+            self._count_record()
+            self._succeed(result)
+        else:
+            self.outcome = result  # which may be this caller's timeout
+            self.follow(self._check())
+
+    def _on_delivered(self, delivery: asyncio.Future[Receipt]) -> None:
+        if not delivery.cancelled():  # by the end of the event loop
+            self.complete(delivery.exception() or delivery.result())
+
+    async def _check(self) -> Receipt:
+        receipt = await self._connection.complete(self)
+        self._count_record()
+        return receipt
+
+    def _count_record(self) -> None:
+        self._state.admission.on_payee_record(self._record.hold, is_last=closes_hold(self._record))
+
+    def _on_task_done(self, task: asyncio.Future[Receipt]) -> None:
+        if task.cancelled():
+            self.result.cancel()
+        elif (error := task.exception()) is None:
+            self._succeed(task.result())
+            return
+        elif self.result.cancelled():
+            log_failure(describe(self._record), error)
+        else:
+            self.result.set_exception(error)
+        self._end(None)
+
+    def _succeed(self, receipt: Receipt) -> None:
+        if not self.result.cancelled():
+            self.result.set_result(receipt)
+        self._end(receipt)
+
+    def _end(self, receipt: Receipt | None) -> None:
+        self._connection.background_tasks.end_call(self)
+        if self.on_end is not None:
+            self.on_end(self._record, receipt)
+
+
+def closes_hold(record: PayeeRecord) -> bool:
+    return isinstance(record, Release) or record.final
+
+
+def describe(record: PayeeRecord) -> str:
+    """Returns what the log calls this work if it fails."""
+    verb = "Releasing" if isinstance(record, Release) else "Charging"
+    return f"{verb} the hold {record.hold.hex()}"
+
+
+def require_served_usage(usage: object) -> ServedUsage | None:
+    if usage is None or isinstance(usage, ServedUsage):
+        return usage
+    raise TypeError(
+        f"usage must be a ServedUsage, not {type(usage).__name__}: convert it with card.served(), "
+        "or call capture_usage() or observe_usage()"
+    )
+
+
+def require_source(source: object) -> None:
+    if not isinstance(source, int):
+        raise TypeError(f"source must be a CaptureSource, not {type(source).__name__}")
