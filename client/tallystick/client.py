@@ -21,7 +21,9 @@ from tallystick.base.blocking_calls import (
     Blocking,
     as_coroutine,
     background_loop,
+    is_background_loop,
     run,
+    run_cleanup,
     start,
     waits,
 )
@@ -114,7 +116,10 @@ class Client(BlockingOldNames, Blocking["AsyncClient"]):
         traceback: TracebackType | None,
     ) -> None:
         """Closes the client."""
-        self.close()
+        if is_background_loop():  # the garbage collector has closed a generator
+            run_cleanup(self._twin.close())
+        else:
+            self.close()
 
     def _bind_connection(self, connection: Connection) -> Self:
         core = AsyncCore.__new__(AsyncCore)

@@ -265,6 +265,8 @@ MAX_CAPTURE_DELAY_S: Final = 0.25
 URGENT_CAPTURE_S: Final = 3.0
 # The end of an accepted hold's lifetime is kept for its capture, also on a distant ledger.
 CAPTURE_MARGIN_S: Final = 5.0
+# Up to this age, a hold is accepted although the card's time-dependent prices have changed.
+HOLD_PRICES_S: Final = 60.0
 # How long an accepted hold is remembered if the client has no genesis to tell its longest lifetime.
 UNKNOWN_HOLD_LIFETIME_S: Final = 400 * 86_400
 # The entries in each cache of prepared terms or prices. A full cache starts again.

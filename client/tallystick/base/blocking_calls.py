@@ -26,6 +26,8 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, T
 from tallystick.base.method_groups import RemembersMethods, set_method_names
 from tallystick.reading.pagination import Paged
 from tallystick.transport import gevent_threads
+from tallystick.transport.background_tasks import BackgroundTasks
+from tallystick.transport.finalization import is_generator_closing
 from tallystick.transport.fork_safety import running_loop
 
 if TYPE_CHECKING:
@@ -36,6 +38,7 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 _LOOPS: Final[dict[int, asyncio.AbstractEventLoop]] = {}  # by process id
+_CLEANUPS: Final = BackgroundTasks()
 _LOCKS: Final = [threading.Lock()]  # replaced after a fork, where it might never be released
 
 
@@ -116,6 +119,14 @@ def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
         raise
 
 
+def run_cleanup(coroutine: Coroutine[Any, Any, _T]) -> _T | None:
+    """Like `run`, but only starts the work if a generator is collected on the background loop."""
+    if not (is_generator_closing() and is_background_loop()):
+        return run(coroutine)
+    asyncio.get_running_loop().call_soon_threadsafe(_CLEANUPS.start, coroutine, "Cleaning up")
+    return None
+
+
 class Blocking(RemembersMethods, Generic[_Twin_co]):
     """Base class for blocking wrappers around async objects."""
 
@@ -174,7 +185,7 @@ def _iterate_blocking(items: AsyncGenerator[_T, None]) -> Generator[_T, None, No
             yield item
     finally:
         if not sys.is_finalizing():  # or the loop's thread has stopped, and would never respond
-            run(_close(items))
+            run_cleanup(_close(items))
 
 
 async def _close(items: AsyncGenerator[_T, None]) -> None:

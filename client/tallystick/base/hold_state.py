@@ -29,9 +29,7 @@ class HoldState:
         self.admission = HoldAdmission(read_quotas, now_ns, unused_options)
         self.renewer = HoldRenewer(background_tasks)
         self.capture_batcher = EnvelopeBatcher(submitter) if batch_captures else None
-        self.hold_batcher = (
-            EnvelopeBatcher(submitter, resolves_timeouts=True) if batch_holds else None
-        )
+        self.hold_batcher = EnvelopeBatcher(submitter) if batch_holds else None
 
     def end_holds(self) -> None:
         """Starts to capture all observed usage without delay, because the client is closing."""

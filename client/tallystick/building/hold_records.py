@@ -131,7 +131,9 @@ def _encode_terms(terms: CardTerms) -> tuple[CardTerms, ReserveMode, bytes]:
     if len(_ENCODED_TERMS) >= limits.MAX_PREPARED:
         _ENCODED_TERMS.clear()
     mode = ReserveMode.CARD if terms.quote == NO_ID else ReserveMode.QUOTE
-    entry = _ENCODED_TERMS[id(terms)] = terms, mode, terms.encode()[:_BEFORE_MANDATE]
+    entry = terms, mode, terms.encode()[:_BEFORE_MANDATE]
+    if type(terms.tiers) is type(terms.regions) is tuple:  # a list could change
+        _ENCODED_TERMS[id(terms)] = entry
     return entry
 
 

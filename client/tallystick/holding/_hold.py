@@ -7,7 +7,8 @@ Invariants:
 
 1. Usage is recorded before the first `await`, so it is charged even if its caller is cancelled.
 2. A capture is sent only after the previous one has ended, even if that one's caller has gone.
-3. Extensions never wait for a capture, whose confirmation can take longer than the hold lasts.
+3. Extensions never wait for a capture, whose confirmation can take longer than the hold lasts. A
+   capture does wait for an increase, which it may need.
 """
 
 import asyncio
@@ -47,6 +48,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
+from tallystick.transport.fork_safety import process_id
 from tallystick.transport.retry import NO_DEADLINE
 from tallystick_ledger.ids import NO_ID, NS_PER_S, HoldId, TimestampNs
 from tallystick_ledger.records import (
@@ -154,7 +156,8 @@ class Hold:
         self._growth_error: TallystickError | None = None
         self._renewer: HoldRenewer | None = None  # once it tracks this hold
         self._settling_on: asyncio.AbstractEventLoop | None = None  # while a capture is pending
-        self._queue: tuple[asyncio.Event, ...] = ()  # the calls that wait for it, in order
+        self._queue: tuple[asyncio.Event, ...] = ()  # waiting captures and pending increases
+        self._process_id = process_id()  # of the process that last used the hold
         self.life_s = self.left_s()
 
     @cached_property
@@ -266,6 +269,7 @@ class Hold:
         self._observed = min(amount, self.maximum)
         if amount > self.maximum:
             raise self._cut(self.maximum) from self._growth_error
+        self._check_time()
 
     async def observe_usage(
         self,
@@ -315,6 +319,7 @@ class Hold:
                 prices = await self._read_prices(terms)
             except ConnectionFailed as error:  # the card is fetched again when the hold closes
                 self._growth_error = error
+                self._check_time()
                 return
         self._unpriced_usage = None
         priced = prices.price(counted, tier, region, terms, self._created_at_ns)
@@ -324,9 +329,14 @@ class Hold:
             is_covered = self._store_priced(priced, terms)
         if not is_covered:
             raise self._cut(self._observed) from self._growth_error
+        self._check_time()
+
+    def _check_time(self) -> None:
+        """Raises `HoldExhausted` if serving must stop, because the hold cannot be renewed."""
 
     def _begin_observing(self, source: CaptureSource) -> None:
         """Ensures that usage is captured even if the hold's `with` statement never exits."""
+        self._process_id = process_id()
         if source is not self._source:
             require_source(source)
             self._source = source
@@ -363,7 +373,7 @@ class Hold:
         try:
             if more and (self._growth_error is None or amount > self.maximum):
                 self._growth_error = None
-                await self._grow(more)
+                await self._grow(require_amount(more))
             elif self._is_renewal_due():
                 await self._grow(0)
         except (FundsRefused, ConnectionFailed, OutcomeUnknown, Refused) as error:
@@ -405,6 +415,13 @@ class Hold:
             expires_in_s: The new expiry in seconds from now, or None to keep the current one.
         """
         additional = require_amount(additional)
+        place = self._join_queue() if additional else None
+        try:
+            return await self._extend(additional, expires_in_s)
+        finally:
+            self._leave_queue(place)
+
+    async def _extend(self, additional: int, expires_in_s: float | None) -> Receipt:
         async with self._extension_lock:
             expires_at_ns = self.expires_at_ns
             if expires_in_s is not None:
@@ -483,7 +500,7 @@ class Hold:
             self._on_closed()  # expiry released the rest, which is fine unless usage was lost
             if self._observed > self._captured:
                 raise
-        except (Exception, asyncio.CancelledError):
+        except Exception:
             if self._renewer is not None:
                 self._renewer.stop_renewing(self)
             raise
@@ -510,9 +527,12 @@ class Hold:
                 place.clear()
                 await place.wait()
         finally:
-            self._queue = tuple(each for each in self._queue if each is not place)
-            if self._queue:
-                self._queue[0].set()
+            self._leave_queue(place)
+
+    def _leave_queue(self, place: asyncio.Event | None) -> None:
+        self._queue = tuple(each for each in self._queue if each is not place)
+        if self._queue:
+            self._queue[0].set()
 
     def _next_capture(self, *, final: bool) -> Capture | PricedCapture | None:
         """Returns the capture of the observed usage, or None if there is nothing new."""
@@ -609,6 +629,11 @@ class ServedHold(Hold):
             await self._ask_payer(self.id, additional)
         row, _ = await CardReader(self._connection).hold_with_terms(self.id, self._payee, None)
         self.maximum, self.expires_at_ns = row.maximum, row.expires_at_ns
+
+
+def is_inherited(hold: Hold) -> bool:
+    """Whether this is a forked child that has not used the hold, which its parent will end."""
+    return hold._process_id != process_id()  # noqa: SLF001 - of this module
 
 
 def end_in_background(hold: Hold, *, is_complete: bool = False) -> None:

@@ -26,6 +26,7 @@ class Request(Protocol):
     connection: Connection
     record: ReserveRecord
     signer: Signer | None
+    releaser: Signer | None
     note_id: Callable[[HoldId], None] | None
     valid_for_s: float | None
 
@@ -46,20 +47,18 @@ class SinglePlacement:
         record, timeout_s = request.dated_record(), self.time.left_s
         if connection.has_other_drafts:
             draft = self._custom_draft = connection.draft(request.signer, request.valid_for_s)
-            index, envelope = draft.add(record.to_record()), draft.unsigned()
+            hold, envelope = draft.add_creating(record.to_record()), draft.unsigned()
         else:
             signer, valid_for_s = connection.signers.get(request.signer), request.valid_for_s
             if valid_for_s is None:
                 valid_for_s = connection.valid_for_s
             if timeout_s is None:
                 timeout_s = valid_for_s + limits.DECISION_MARGIN_S
-            index = 0
             envelope = unsigned_fast_path(
                 record, connection.ledger_id, signer, valid_for_s, connection.ledger_time
             )
-        self.hold = HoldId(
-            object_id(connection.ledger_id, envelope.principal, envelope.envelope_id, index)
-        )
+            hold = object_id(connection.ledger_id, signer.principal, envelope.envelope_id, 0)
+        self.hold = HoldId(hold)
         if request.note_id is not None:
             request.note_id(self.hold)
         self._envelope = envelope
@@ -78,11 +77,16 @@ class SinglePlacement:
         return not self._envelope.signed
 
     async def may_exist(self) -> bool:
-        """Sends the same bytes again, and returns whether they have placed the hold."""
-        with suppress(TallystickError):
-            submitter = self._request.connection.submitter
-            return (await submitter.submit(self._envelope, self.time.left_s)).ok
-        return False
+        """Sends the same bytes again, and returns whether they have placed the hold.
+
+        With `batch_holds`, this outlasts the caller's deadline, as it does for a shared hold.
+        """
+        connection = self._request.connection
+        timeout_s = None if connection.batch_holds else self.time.left_s
+        try:
+            return (await connection.submitter.submit(self._envelope, timeout_s)).ok
+        except TallystickError:
+            return connection.batch_holds
 
 
 class SharedPlacement(PendingRecord):
@@ -92,6 +96,7 @@ class SharedPlacement(PendingRecord):
         self._request = request
         self.time = time
         self._batcher = batcher
+        self.needs_outcome = request.releaser is not None
         # The envelope is filled outside the caller's task.
         self._context = None if request.note_id is None else copy_context()
 

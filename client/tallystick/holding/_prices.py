@@ -70,7 +70,7 @@ class ModelPrices:
         counts = dict(usage)
         is_short = not self._thresholds or sum(counts.values()) <= self._thresholds[0]
         band = 0 if is_short else self._band(usage)
-        windows = self._open_windows(at_ns) if self._windows else None
+        windows = self.open_windows(at_ns) if self._windows else None
         key = tier, region, band, windows, *counts
         table = self._tables.get(key)
         if table is None:
@@ -89,7 +89,7 @@ class ModelPrices:
         length = sum(count for meter, count in usage if meter.label in self._length_meters)
         return bisect_left(self._thresholds, length)
 
-    def _open_windows(self, at_ns: int) -> tuple[bool, ...]:
+    def open_windows(self, at_ns: int) -> tuple[bool, ...]:
         minute = minute_of_week(at_ns)
         return tuple(window.covers(minute) for window in self._windows)
 

@@ -6,20 +6,22 @@ it. Only an outcome other than a plain success takes a task, which checks or res
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.building.draft import Draft
 from tallystick.building.hold_records import PricedCapture
+from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.results import Receipt
 from tallystick.transport.background_tasks import log_failure
 from tallystick.transport.retry import TimeLeft
 from tallystick.transport.shared_envelopes import PendingRecord
-from tallystick_ledger.records import Capture, Release, ServedUsage
+from tallystick_ledger.records import Capture, CaptureSource, Release, ServedUsage
 
 PayeeRecord: TypeAlias = Capture | PricedCapture | Release
+_SOURCES: Final = frozenset(CaptureSource)
 
 
 class Settlement(PendingRecord):
@@ -61,7 +63,8 @@ class Settlement(PendingRecord):
             asyncio.ensure_future(delivery).add_done_callback(self._on_delivered)
         else:
             signer, delay_s = connection.signers.get(self._signer), 0.0
-            if self.timeout_s >= limits.URGENT_CAPTURE_S:
+            left_s = self.time.left_s
+            if (connection.valid_for_s if left_s is None else left_s) >= limits.URGENT_CAPTURE_S:
                 admission, hold = self._state.admission, self._record.hold
                 delay_s = admission.capture_delay_s(signer, hold, self.expires_at_ns)
             batcher.add(self, signer, connection.shared_draft, delay_s)
@@ -142,3 +145,5 @@ def require_served_usage(usage: object) -> ServedUsage | None:
 def require_source(source: object) -> None:
     if not isinstance(source, int):
         raise TypeError(f"source must be a CaptureSource, not {type(source).__name__}")
+    if source not in _SOURCES:
+        raise InvalidArgument(f"Invalid source: {source}. Expected a CaptureSource.")

@@ -1,12 +1,11 @@
 """The blocking version of `Hold`."""
 
 import atexit
-import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from functools import wraps
 from types import TracebackType
-from typing import Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from tallystick import limits
@@ -16,22 +15,40 @@ from tallystick.base.blocking_calls import (
     background_loop,
     is_background_loop,
     run,
+    run_cleanup,
     set_return_type,
-    waits,
 )
 from tallystick.base.hold_renewal import charging
 from tallystick.errors import TallystickError
-from tallystick.holding._hold import end_in_background
+from tallystick.holding._hold import end_in_background, is_inherited
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.results import Receipt
 from tallystick.transport.background_tasks import BackgroundTasks
-from tallystick.transport.finalization import is_collecting
+from tallystick.transport.finalization import is_collecting, is_generator_closing
 from tallystick_ledger.ids import HoldId, TimestampNs
 
 _Twin_co = TypeVar("_Twin_co", covariant=True)
 _P = ParamSpec("_P")
-# The holds whose `with` block has not waited for their end, with the process that entered it.
-_ENTERED: Final[WeakKeyDictionary[Hold, int]] = WeakKeyDictionary()
+_T = TypeVar("_T")
+# The holds whose `with` block has not waited for their end.
+_ENTERED: Final[WeakKeyDictionary[Hold, None]] = WeakKeyDictionary()
+
+
+def _blocking(
+    method: Callable[Concatenate[Hold, _P], Coroutine[Any, Any, _T]],
+) -> Callable[Concatenate[Blocking[Hold], _P], _T]:
+    """Like `waits`, but also usable in the `finally` block of a generator that is collected.
+
+    If it cannot wait there, or a parent process owns the hold, it returns None.
+    """
+
+    @wraps(method)
+    def blocking(self: Blocking[Hold], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        hold = self._twin
+        is_skipped = is_generator_closing() and (sys.is_finalizing() or is_inherited(hold))
+        return cast("_T", None if is_skipped else run_cleanup(method(hold, *args, **kwargs)))
+
+    return blocking
 
 
 class BlockingHold(Blocking[Hold]):
@@ -100,16 +117,16 @@ class BlockingHold(Blocking[Hold]):
         """Whether usage exceeded the hold and `HoldExhausted` was raised."""
         return self._twin.is_cut
 
-    observe = waits(Hold.observe)
-    observe_usage = waits(Hold.observe_usage)
-    extend = waits(Hold.extend)
-    capture = waits(Hold.capture)
-    release = waits(Hold.release)
-    end = waits(Hold.end)
+    observe = _blocking(Hold.observe)
+    observe_usage = _blocking(Hold.observe_usage)
+    extend = _blocking(Hold.extend)
+    capture = _blocking(Hold.capture)
+    release = _blocking(Hold.release)
+    end = _blocking(Hold.end)
 
     def __enter__(self) -> Self:
         """Starts renewing the hold automatically."""
-        _ENTERED[self._twin] = os.getpid()
+        _ENTERED[self._twin] = None
         background_loop().call_soon_threadsafe(self._twin.keep_open)
         return self
 
@@ -121,10 +138,9 @@ class BlockingHold(Blocking[Hold]):
     ) -> None:
         """Captures observed usage and releases the rest, if the payee's key is available."""
         hold = self._twin
-        is_inherited = _ENTERED.get(hold, os.getpid()) != os.getpid()
-        if sys.is_finalizing() or (kind is GeneratorExit and is_inherited):
+        if sys.is_finalizing() or is_inherited(hold):
             return
-        if is_background_loop() or (kind is GeneratorExit and is_collecting()):
+        if is_background_loop() or (is_generator_closing() and is_collecting()):
             end_in_background(hold, is_complete=error is None)  # waiting here could deadlock
             return
         _ENTERED.pop(hold, None)
@@ -142,8 +158,7 @@ class BlockingHold(Blocking[Hold]):
 @atexit.register
 def _end_entered_holds() -> None:
     """Ends the blocks that the garbage collector would exit after the event loop has stopped."""
-    entered = _ENTERED.copy().items()
-    holds = [hold for hold, process_id in entered if process_id == os.getpid() and hold.is_open]
+    holds = [hold for hold in _ENTERED.copy() if hold.is_open and not is_inherited(hold)]
 
     async def end_all() -> None:
         tasks = BackgroundTasks()

@@ -14,10 +14,10 @@ from typing import Any
 
 from tallystick.base.hold_renewal import charging
 from tallystick.errors import TallystickError
-from tallystick.holding._hold import AskPayer, Hold, HoldRecords, end_in_background
+from tallystick.holding._hold import AskPayer, Hold, HoldRecords, end_in_background, is_inherited
 from tallystick.transport.background_tasks import BackgroundTasks, log_failure
 from tallystick.transport.finalization import is_collecting
-from tallystick.transport.fork_safety import process_id, running_loop
+from tallystick.transport.fork_safety import running_loop
 
 __all__ = ["AskPayer", "Hold", "HoldRecords", "Reservation"]
 
@@ -28,12 +28,13 @@ class Reservation:
     """
 
     def __init__(
-        self, open_hold: Callable[[], Coroutine[Any, Any, Hold]], background_tasks: BackgroundTasks
+        self,
+        opened: Callable[[], Coroutine[Any, Any, Hold]],
+        finisher: BackgroundTasks | None = None,
     ) -> None:
-        self._open_hold = open_hold
-        self._background_tasks = background_tasks
+        self._open_hold = opened
+        self._background_tasks = finisher or BackgroundTasks()
         self._hold: Hold | None = None
-        self._process_id = process_id()
 
     def __await__(self) -> Generator[Any, None, Hold]:
         if self._hold is None:
@@ -55,7 +56,7 @@ class Reservation:
     ) -> None:
         """Captures the observed usage and closes the hold, even if the task is cancelled."""
         hold = self._hold
-        if hold is None or (kind is GeneratorExit and self._process_id != process_id()):
+        if hold is None or is_inherited(hold):
             return
         if kind is GeneratorExit and (running_loop() is None or is_collecting()):
             end_in_background(hold)  # a coroutine that is being destroyed cannot wait

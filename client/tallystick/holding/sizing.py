@@ -77,7 +77,7 @@ class PastCaptures:
         """Records a captured amount, dropping the oldest one if the history is full."""
         past = self._past.setdefault((payee, label), _SlidingWindow())
         self._past.move_to_end((payee, label))
-        past.add(amount, self._window)
+        past.add(int(amount), self._window)
         if len(self._past) > MAX_LABELS:
             self._past.popitem(last=False)
 

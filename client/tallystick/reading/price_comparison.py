@@ -264,7 +264,7 @@ class ListedCard:
             Unpriced: A tier or region is not on the card.
         """
         is_plain = usage is None and end_user is NO_ID and tiers == regions == () and not debt_limit
-        key = model, overrun
+        key = model, overrun, type(overrun)
         if is_plain and key in self._terms:
             return self._terms[key]
         model = self._model_id(model)

@@ -29,7 +29,7 @@ from tallystick.resources.history import History
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import NO_ID, NS_PER_S, AccountId, HoldId
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.records import CaptureSource, CardTerms, Reserve, SignedQuote
+from tallystick_ledger.records import CardTerms, Reserve, SignedQuote
 from tallystick_ledger.state_rows import HoldRow, HoldStatus
 from tallystick_proto.v1 import ledger_pb2
 
@@ -49,10 +49,19 @@ _CLAIMS: Final[OrderedDict[tuple[AccountId, HoldId], _Claim]] = OrderedDict()
 class AcceptedHold(ServedHold):
     """A hold that only its payer could extend, so serving must stop before it expires."""
 
-    def _begin_observing(self, source: CaptureSource) -> None:
+    async def has_current_prices(self) -> bool:
+        """Whether the prices at its creation, a time that the payer chose, still apply."""
+        terms, now_ns = self._record.terms, self._connection.time_in(0)
+        if terms is None or now_ns - self._created_at_ns < limits.HOLD_PRICES_S * NS_PER_S:
+            return True
+        prices = await self._read_prices(terms)
+        return prices.open_windows(self._created_at_ns) == prices.open_windows(now_ns)
+
+    def _check_time(self) -> None:
         if self.left_s() < limits.CAPTURE_MARGIN_S:
-            raise self._cut(self.observed) from HoldNotAccepted("expiry")
-        super()._begin_observing(source)
+            error = self._cut(self.observed)
+            error.message = error.details = "The hold is about to expire."
+            raise error
 
     def _on_closed(self) -> None:
         super()._on_closed()
@@ -116,10 +125,15 @@ class AcceptRequest:
         min_expiry_ns = self.connection.time_in(self.duration_s + limits.CAPTURE_MARGIN_S)
         if mismatch := find_mismatch(record, self.terms, self.min_amount, min_expiry_ns):
             raise HoldNotAccepted(mismatch)
+        accepted = AcceptedHold(self.holds, row, self.terms, self.payee, quote=self.quote)
+        if not await accepted.has_current_prices():
+            raise HoldNotAccepted("terms")
         quota = await admission.admit_presigned(self.payee, time)
         await self._claim_among_workers(hold)
+        if accepted.left_s() < self.duration_s + limits.CAPTURE_MARGIN_S:  # those steps took time
+            raise HoldNotAccepted("expiry")
         admission.on_placed(quota, hold, row.expires_at_ns)
-        return AcceptedHold(self.holds, row, self.terms, self.payee, quote=self.quote)
+        return accepted
 
     async def _read_row(self, hold: HoldId, time: TimeLeft) -> HoldRow:
         context = self.connection.read_context(self.payee, time.left_s)
@@ -153,8 +167,10 @@ class AcceptRequest:
         if self.claim is None:
             return
         is_first = self.claim(hold, self._claim_s)
-        while inspect.isawaitable(is_first):  # which would count as true
+        while inspect.isawaitable(is_first):
             is_first = await is_first
+        if is_first not in (True, False, None):  # such as a database cursor, which is always true
+            raise TypeError(f"claim must return True or False, not {is_first!r}")
         if not is_first:
             raise HoldNotAccepted("used")
 

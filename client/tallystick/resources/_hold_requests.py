@@ -3,8 +3,10 @@
 Invariants:
 
 1. A hold is signed again only after `TooLate`, or after its own confirmed rejection.
-2. If the caller is cancelled, or times out in a shared envelope, the hold that it has placed is
-   released with the payee's key. A replayed hold belongs to an earlier call, and stays open.
+2. If the caller is cancelled, the hold that it has placed is released with the payee's key. A
+   replayed hold belongs to an earlier call, and stays open.
+3. With `batch_holds`, so is the hold of a caller that times out, unless it has an idempotency key:
+   that error is retryable, and the retry needs the hold.
 """
 
 import asyncio
@@ -14,6 +16,7 @@ from dataclasses import dataclass, replace
 
 from tallystick.base.connection import Connection
 from tallystick.base.repeated_requests import compared, first_result, has_ended
+from tallystick.building.draft import require_amount
 from tallystick.building.hold_records import ReserveRecord
 from tallystick.building.references import Reference
 from tallystick.errors import (
@@ -33,7 +36,7 @@ from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.results import Receipt
 from tallystick.transport.retry import NO_DEADLINE, TimeLeft
 from tallystick.transport.shared_envelopes import EnvelopeBatcher
-from tallystick_ledger.ids import NS_PER_S, HoldId
+from tallystick_ledger.ids import NO_ID, NS_PER_S, HoldId
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.records import Reserve
 from tallystick_ledger.state_rows import HoldRow
@@ -44,7 +47,7 @@ class HoldRequest:
     """The arguments of `holds.reserve`.
 
     `record` has the amount and the expiry of the latest attempt. `life_s` is None if the caller has
-    fixed the expiry.
+    fixed the expiry. `releaser` is the key that can release an abandoned hold.
     """
 
     holds: HoldRecords
@@ -61,6 +64,7 @@ class HoldRequest:
     note_id: Callable[[HoldId], None] | None
     valid_for_s: float | None
     deadline_s: float | None
+    releaser: Signer | None = None
 
     async def open(self) -> Hold:
         """Places the hold, unless the payee's quotas would not cover its capture."""
@@ -70,9 +74,8 @@ class HoldRequest:
         time = NO_DEADLINE if self.deadline_s is None else TimeLeft(self.deadline_s)
         connection.background_tasks.begin_call(self)
         try:
-            payee = self.payee or await self.default_payee.find(
-                self.signer, self.record.payee_account, time
-            )
+            payee = self.payee or await self._find_payee(time)
+            self.releaser = payee if connection.batch_holds else self.payee
             try:
                 quota = await admission.admit(payee, time) if isinstance(payee, Signer) else None
             except PayeeOverloaded:
@@ -86,6 +89,11 @@ class HoldRequest:
         if quota is not None:
             admission.on_placed(quota, hold.id, hold.expires_at_ns)
         return hold
+
+    async def _find_payee(self, time: TimeLeft) -> Signer | None:
+        if self.record.mandate != NO_ID:  # which was given in the terms
+            return self.connection.signers.get(self.signer)
+        return await self.default_payee.find(self.signer, self.record.payee_account, time)
 
     async def _place(self, batcher: EnvelopeBatcher | None, time: TimeLeft) -> Hold:
         """Places the hold, retrying with smaller amounts if funds are insufficient."""
@@ -108,7 +116,7 @@ class HoldRequest:
             except ReferenceUsed as error:
                 return await self._first_hold(error, time)
             except OutcomeUnknown:
-                if batcher is not None:
+                if self.connection.batch_holds and not record.unique:
                     self._abandon(placement)
                 raise
             except InsufficientFunds:
@@ -124,6 +132,7 @@ class HoldRequest:
         if self.life_s is not None:
             record.expires_at_ns = self.connection.time_in(self.life_s)
         if record.maximum is not self.maximum or not 0 <= record.expires_at_ns <= MAX_U64:
+            record.maximum = require_amount(record.maximum)
             record.check()
         return record
 
@@ -168,9 +177,9 @@ class HoldRequest:
         async def release() -> None:
             if await placement.may_exist():
                 with suppress(HoldNotFound, HoldExpired):
-                    await self.holds.release(placement.hold, signer=self.payee)
+                    await self.holds.release(placement.hold, signer=self.releaser)
 
-        if not placement.withdraw() and self.payee is not None and self.record.destination is None:
+        if not placement.withdraw() and self.releaser and self.record.destination is None:
             self.connection.background_tasks.start(release(), "Releasing a hold")
 
 

@@ -239,8 +239,8 @@ class Holds(Resource):
         """Checks a hold that a caller has placed, and takes it for one call, as the payee.
 
         Use the result like that of `reserve`. Only `hold` may come from the caller. Observe usage
-        before you send it: that raises `HoldExhausted` if the money runs out, and five seconds
-        before the hold expires.
+        before you send it: that raises `HoldExhausted` if the money runs out. In the hold's last
+        five seconds, it records the usage and raises too.
 
         Args:
             hold: The hold's ID, as sent by the caller.
@@ -251,7 +251,7 @@ class Holds(Resource):
             duration_s: The call's longest duration. The hold must last five seconds longer.
             claim: Makes a hold single-use among several processes, and across restarts.
                 `claim(hold_id, keep_s)` must atomically store the ID for `keep_s` seconds, and
-                return whether it was new. It may be async. By default, only this process remembers.
+                return True if it was new. It may be async. By default, only this process remembers.
             quote: The quote that `terms` refers to.
             signer: The payee's signer.
             deadline_s: Timeout in seconds for reading the hold.

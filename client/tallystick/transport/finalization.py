@@ -8,6 +8,7 @@ alone, because its parent still uses their sockets and holds.
 import asyncio
 import gc
 import os
+import sys
 import warnings
 from collections.abc import Callable
 from typing import Final
@@ -17,6 +18,10 @@ from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.node_pool import NodePool
 
 _CLOSING: Final[set[asyncio.Task[None]]] = set()  # an event loop does not keep its tasks alive
+
+
+def is_generator_closing() -> bool:
+    return isinstance(sys.exception(), GeneratorExit)
 
 
 def is_collecting() -> bool:

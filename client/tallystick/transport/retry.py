@@ -35,15 +35,15 @@ class Backoff:
 
 class TimeLeft:
     def __init__(self, deadline_s: float | None) -> None:
-        self._ends_s = None if deadline_s is None else _now_s() + deadline_s
+        self.ends_s = None if deadline_s is None else _now_s() + deadline_s
 
     @property
     def left_s(self) -> float | None:
-        return None if self._ends_s is None else self._ends_s - _now_s()
+        return None if self.ends_s is None else self.ends_s - _now_s()
 
     @property
     def is_over(self) -> bool:
-        return self._ends_s is not None and _now_s() >= self._ends_s
+        return self.ends_s is not None and _now_s() >= self.ends_s
 
 
 NO_DEADLINE: Final = TimeLeft(None)

@@ -19,10 +19,11 @@ from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 
 from tallystick import limits
 from tallystick.building.draft import Draft, Encodable
+from tallystick.building.encoded_records import record_at
 from tallystick.building.envelopes import Unsigned
 from tallystick.environment import Environment
 from tallystick.errors import OutcomeUnknown, RecordRefused
@@ -37,7 +38,6 @@ _NO_PLACE: Final = range(0)
 
 class Sender(Protocol):
     environment: Environment
-    valid_for_s: float
     loop: asyncio.AbstractEventLoop | None
 
 
@@ -46,17 +46,19 @@ class PendingRecord:
 
     Attributes:
         encoded: The record with its CONT records.
-        timeout_s: How long its caller waits.
+        deadline: When its caller stops waiting, in event loop time. None is the envelope's expiry.
+        needs_outcome: Whether delivery should go on after that, for a later `wait`.
         indexes: Its place in the envelope. Empty until it has one.
         valid_until_ns: The envelope's expiry.
         outcome: The receipt of this record alone, or its error. None while it is pending.
     """
 
+    needs_outcome = False
+
     def prepare(self, record: Encodable, sender: Sender, time: TimeLeft) -> None:
         """Starts an attempt. Encoding the record here keeps any error from its neighbors."""
         self.encoded = record.encode(sender.environment.random_bytes(record.nonce_bytes))
-        left_s = time.left_s
-        self.timeout_s = sender.valid_for_s + limits.DECISION_MARGIN_S if left_s is None else left_s
+        self.deadline = time.ends_s
         self.indexes = _NO_PLACE
         self.valid_until_ns = 0
         self.outcome: Receipt | BaseException | None = None
@@ -64,7 +66,11 @@ class PendingRecord:
         self._waiter: asyncio.Future[Receipt] | None = None
 
     def add_to(self, draft: Draft) -> None:
-        self.indexes = range(draft.add_encoded(self.encoded), draft.record_count)
+        if type(draft) is Draft:
+            index = draft.add_encoded(self.encoded)
+        else:  # a subclass may override `add`
+            index = draft.add(cast("Encodable", record_at(self.encoded, 0)))
+        self.indexes = range(index, draft.record_count)
         self.valid_until_ns = draft.valid_until_ns
 
     def wait(self) -> asyncio.Future[Receipt]:
@@ -86,6 +92,8 @@ class PendingRecord:
             return
         if isinstance(result, Receipt):
             waiter.set_result(result)
+        elif isinstance(result, StopIteration):  # which a future refuses
+            waiter.set_exception(RuntimeError("a callback raised StopIteration"))
         else:
             waiter.set_exception(result)
 
@@ -95,7 +103,6 @@ class _KeyQueue:
     """The records that wait for a key's next envelope. Times are in event loop time.
 
     Attributes:
-        first_added_s: When the oldest waiting record was added. Timeouts count from then.
         is_delayed: Whether the records wait for more, even while nothing is in flight.
         sent_s: When the latest envelope was sent.
     """
@@ -105,21 +112,15 @@ class _KeyQueue:
     waiting: deque[PendingRecord] = field(default_factory=deque)
     timer: asyncio.Handle | None = None
     in_flight_count: int = 0
-    first_added_s: float = 0.0
     is_delayed: bool = False
     sent_s: float = 0.0
 
 
 class EnvelopeBatcher:
-    """Collects records of one kind by signing key, on one event loop.
+    """Collects records of one kind by signing key, on one event loop."""
 
-    With `resolves_timeouts`, an envelope whose callers have all timed out is delivered until it
-    expires, so that a later `wait` learns the outcome.
-    """
-
-    def __init__(self, submitter: Submitter, *, resolves_timeouts: bool = False) -> None:
+    def __init__(self, submitter: Submitter) -> None:
         self._submitter = submitter
-        self._resolves_timeouts = resolves_timeouts
         self._queues: dict[bytes, _KeyQueue] = {}  # by public key
         self._is_closing = False
 
@@ -136,7 +137,6 @@ class EnvelopeBatcher:
             queue = self._queues[signer.public_key] = _KeyQueue(signer, new_draft)
         queue.waiting.append(record)
         if len(queue.waiting) == 1:
-            queue.first_added_s = asyncio.get_running_loop().time()
             self._schedule(queue, 0.0 if self._is_closing else max_delay_s)
         elif queue.is_delayed and (
             not max_delay_s or len(queue.waiting) >= limits.MAX_CAPTURES_PER_ENVELOPE
@@ -197,7 +197,7 @@ class EnvelopeBatcher:
                 self._send(queue, _SharedEnvelope(draft.unsigned(), batch))
 
     def _send(self, queue: _KeyQueue, shared: "_SharedEnvelope") -> None:
-        deadline = shared.start_timeouts(queue.first_added_s)
+        deadline = shared.start_timeouts(self._submitter.give_up_at(shared.envelope))
         delivery = self._submitter.enqueue(shared.envelope, deadline, shared.complete_accepted)
         delivery.add_done_callback(partial(self._on_delivered, queue, shared))
         queue.sent_s = asyncio.get_running_loop().time()
@@ -207,7 +207,7 @@ class EnvelopeBatcher:
         self, queue: _KeyQueue, shared: "_SharedEnvelope", delivery: asyncio.Future[Receipt]
     ) -> None:
         error = delivery.exception()
-        if self._resolves_timeouts and isinstance(error, OutcomeUnknown):
+        if isinstance(error, OutcomeUnknown) and any(x.needs_outcome for x in shared.records):
             shared.wake_all(error)
             deadline = self._submitter.give_up_at(shared.envelope)
             again = self._submitter.enqueue(shared.envelope, deadline, shared.complete_accepted)
@@ -228,7 +228,7 @@ def _fill(draft: Draft, waiting: deque[PendingRecord], count: int) -> list[Pendi
             continue
         try:
             record.add_to(draft)
-        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - from `note_id`
+        except BaseException as error:  # noqa: BLE001 - from `note_id`
             record.complete(error)
             break  # the next record would get the ID that this caller has seen
         batch.append(record)
@@ -245,16 +245,20 @@ class _SharedEnvelope:
     records: list[PendingRecord]
     timers: list[asyncio.TimerHandle] = field(default_factory=list)
 
-    def start_timeouts(self, since_s: float) -> float:
-        """Returns the latest deadline, and sets a timer for each earlier one."""
+    def start_timeouts(self, default: float) -> float:
+        """Returns the latest deadline, and sets a timer for each that is clearly earlier.
+
+        The other callers get the envelope's own error, which may show that nothing was sent.
+        """
         loop = asyncio.get_running_loop()
-        longest_s = max([each.timeout_s for each in self.records])
+        deadlines = [default if each.deadline is None else each.deadline for each in self.records]
+        latest = max(deadlines)
         self.timers = [
-            loop.call_at(since_s + each.timeout_s, self._time_out, each)
-            for each in self.records
-            if each.timeout_s < longest_s
+            loop.call_at(deadline, self._time_out, each)
+            for each, deadline in zip(self.records, deadlines, strict=True)
+            if deadline < latest - limits.CAPTURE_INTERVAL_S
         ]
-        return since_s + longest_s
+        return latest
 
     def complete_accepted(self, unconfirmed: Receipt) -> None:
         """Completes the accepted records, because only a rejection needs a second node's word."""

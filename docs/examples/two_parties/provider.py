@@ -107,6 +107,7 @@ async def offer() -> dict[str, str | int]:
 @app.post("/chat")
 async def chat(prompt: str, hold: Annotated[ts.Hold, Depends(payment)]) -> StreamingResponse:
     words = prompt.split()[:MAX_WORDS]
+    await hold.observe_usage(usage(len(words), 0))
 
     async def stream() -> AsyncIterator[str]:
         with suppress(ts.HoldExhausted):

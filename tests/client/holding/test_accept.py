@@ -4,9 +4,11 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.client.resources.sellers import Shop
 
 import tallystick as ts
 from tallystick.resources import _hold_acceptance
+from tallystick_ledger.pricing import Window, minute_of_week
 
 
 @pytest.fixture
@@ -126,9 +128,9 @@ async def test_a_slow_call_is_cut_while_it_can_still_be_paid(market, place, acce
     async with accept(await place()) as held:
         await held.observe_usage("output=1")
         market.cluster.clock.advance_s(56)
-        with pytest.raises(ts.HoldExhausted):
+        with pytest.raises(ts.HoldExhausted, match="expire"):
             await held.observe_usage("output=2")
-    assert held.captured == 8
+    assert held.captured == 16
 
 
 async def test_a_quote_prices_an_accepted_hold(market, provider, card, place, accept):
@@ -142,3 +144,27 @@ async def test_a_quote_prices_an_accepted_hold(market, provider, card, place, ac
     assert held.captured == 7
     with pytest.raises(ts.InvalidArgument, match="quote"):
         accept(held.id, terms=quote.terms(model))
+
+
+async def test_a_claim_must_be_clear_and_leave_enough_time(market, place, accept, refusal):
+    def slow(*_):
+        market.cluster.clock.advance_s(30)
+        return True
+
+    hold = await place()
+    with pytest.raises(TypeError, match="True or False"):
+        await accept(hold, claim=lambda *_: "INSERT 0 0")
+    assert await refusal(hold, claim=slow) == "expiry"
+
+
+async def test_a_hold_from_a_cheaper_time_is_refused(market, place, accept, refusal):
+    shop, start = await Shop.open(market), minute_of_week(market.cluster.clock()) % 1_440
+    end = (start + 60) % 1_440
+    windows = {1: Window(start, end or 1_440), 9: Window(end, start or 1_440)}
+    lines = [replace(shop.line("m-large", "input", x), window=windows[x]) for x in windows]
+    terms = (await market.client.cards.read(await shop.publish(lines))).terms("m-large")
+    first, second = [await place(terms=terms, expires_in_s=9_000) for _ in range(2)]
+    market.cluster.clock.advance_s(600)
+    await accept(first, terms=terms)
+    market.cluster.clock.advance_s(3_600)
+    assert await refusal(second, terms=terms) == "terms"

@@ -234,3 +234,56 @@ def test_only_whole_minor_units_are_formatted():
     for wrong in (12.5, Decimal("12.5"), np.nan, np.inf, True):
         with pytest.raises(ts.InvalidArgument, match="whole number"):
             format_amount(wrong, "USD", 2)
+
+
+async def test_a_hold_is_renewed_until_the_capture_of_a_cancelled_exit_ends(
+    market, provider, reserve
+):
+    reservation = reserve()
+    hold = await reservation.__aenter__()
+    market.cluster.leader.gate = gate = asyncio.Event()
+    leaving = asyncio.create_task(reservation.__aexit__(None, None, None))
+    await asyncio.sleep(0)
+    leaving.cancel()
+    await asyncio.wait([leaving])
+    gate.set()
+    assert provider._connection.holds.renewer._holds[hold].is_renewed
+
+
+async def test_the_final_capture_waits_for_a_pending_increase(market, reserve):
+    past = ts.PastCaptures()
+    past.add(market.payee_account, "", np.int64(10))
+    hold = await reserve(sizing=ts.RollingP95(past, slice_size=np.int64(5), min_samples=1))
+    await asyncio.gather(hold.observe(50), hold.end())
+    assert hold.captured == 50
+
+
+async def test_an_invalid_source_is_refused_at_once(card, reserve):
+    async with reserve(terms=card.terms("m-small")) as hold:
+        with pytest.raises(ts.InvalidArgument, match="source"):
+            await hold.observe_usage("input=1", source=99)
+
+
+async def test_a_subclass_of_draft_sees_the_records(market, provider, card, reserve):
+    class Audited(ts.Draft):
+        def add(self, record):
+            seen.append(type(record))
+            return super().add(record)
+
+    seen = []
+    provider._connection.draft = lambda signer, _: Audited(
+        provider.ledger_id, signer, 60, market.surroundings
+    )
+    async with reserve(terms=card.terms("m-small")) as hold:
+        await hold.observe_usage("input=1")
+    assert seen == [ts.Reserve, ts.Capture]
+
+
+async def test_caches_do_not_confuse_terms(card):
+    card.terms("m-small", overrun=int(ts.Overrun.CAP))
+    assert card.terms("m-small", overrun=ts.Overrun.CAP).overrun is ts.Overrun.CAP
+    terms = ts.CardTerms(b"c" * 16, b"m" * 16, tiers=[])
+    record = ReserveRecord(b"a" * 16, b"b" * 16, 1, 1, terms=terms)
+    before = record.encode(b"n" * 64)
+    terms.tiers.append(b"t" * 16)
+    assert record.encode(b"n" * 64) != before

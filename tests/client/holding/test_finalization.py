@@ -84,6 +84,30 @@ async def test_a_collected_task_captures_and_releases(market):
     assert_captured_and_closed(market, 7)
 
 
+@pytest.mark.usefixtures("_young_garbage")
+def test_a_collected_generator_can_report_its_usage_and_close_its_client(blocking):
+    market, client = blocking
+
+    def stream():
+        accounts = market.payer_account, market.payee_account
+        with client, client.holds.reserve(*accounts, 100, payee=market.payee) as hold:
+            try:
+                yield
+            finally:
+                hold.observe(7)
+
+    async def collect():
+        gc.collect(0)
+        await asyncio.sleep(0)
+        await blocking_calls._CLEANUPS.close(20)
+
+    cycle = [stream()]
+    cycle += [next(cycle[0]), cycle]
+    del cycle
+    blocking_calls.run(collect())
+    assert_captured_and_closed(market, 7)
+
+
 def test_the_blocking_client_accepts_a_hold(blocking):
     market, client = blocking
     accounts = {"payer_account": market.payer_account, "payee_account": market.payee_account}
@@ -132,7 +156,10 @@ def stream(client):
         for amount in (1, 2):
             hold.observe(amount)
             hold.extend(1)
-            yield
+            try:
+                yield
+            except GeneratorExit:
+                return
 
 before = psutil.Process().num_fds()
 for _ in range(20):

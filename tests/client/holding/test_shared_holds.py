@@ -15,7 +15,7 @@ from tallystick_ledger.state_rows import HoldStatus
 def reserve(market, provider):
     keys = {"signer": market.payer, "payee": market.payee}
     accounts = market.payer_account, market.payee_account
-    return lambda amount, **options: provider.holds.reserve(*accounts, amount, **keys, **options)
+    return lambda amount, **options: provider.holds.reserve(*accounts, amount, **keys | options)
 
 
 def outcomes(*calls):
@@ -98,9 +98,12 @@ async def test_the_holds_of_callers_that_give_up_are_released(market, provider, 
     assert [amount for amount, status in statuses(market) if status is HoldStatus.OPEN] == [4]
 
 
-async def test_a_hold_is_released_although_all_callers_have_timed_out(market, provider, reserve):
+@pytest.mark.parametrize("options", [{}, {"payee": None}, {"valid_for_s": 30}])
+async def test_a_hold_is_released_although_all_callers_have_timed_out(
+    market, provider, reserve, options
+):
     market.cluster.leader.gate = gate = asyncio.Event()
-    late = asyncio.ensure_future(reserve(1, deadline_s=2))
+    late = asyncio.ensure_future(reserve(1, deadline_s=2, **options))
     await market.cluster.leader.received(1)
     market.cluster.loop_clock.advance_s(2)
     with pytest.raises(ts.OutcomeUnknown):
@@ -125,3 +128,29 @@ async def test_a_wrong_argument_fails_only_its_own_capture(reserve, wrong):
     error, receipt = await outcomes(bad.capture(1, **wrong), good.capture(1))
     assert isinstance(error, TypeError)
     assert receipt.ok
+
+
+async def test_a_timed_out_hold_that_nobody_could_release_is_not_sent_again(market):
+    market.client._connection.batch_holds = True
+    market.cluster.leader.gate, submitter = asyncio.Event(), market.client._connection.submitter
+    accounts = market.payer_account, market.payee_account
+    late = asyncio.ensure_future(market.client.holds.reserve(*accounts, 1, deadline_s=2))
+    await market.cluster.leader.received(1)
+    market.cluster.loop_clock.advance_s(2)
+    with patch.object(submitter, "enqueue") as enqueue, pytest.raises(ts.OutcomeUnknown):
+        await late
+    assert not enqueue.called
+
+
+async def test_a_deadline_counts_from_its_own_call(market, reserve):
+    async def later():
+        market.cluster.loop_clock.advance_s(30)
+        return await reserve(2, deadline_s=20)
+
+    first, second = await asyncio.gather(reserve(1), later())
+    assert first.receipt.envelope_id == second.receipt.envelope_id
+
+
+async def test_an_exhausted_iterator_in_note_id_fails_only_its_caller(reserve):
+    good, bad = await outcomes(reserve(1), reserve(2, note_id=lambda _: next(iter(()))))
+    assert (type(good), type(bad)) == (ts.Hold, RuntimeError)
