@@ -235,7 +235,7 @@ def test_the_sdk_pays_at_its_lower_bounds(tmp_path: Path, repository_root: Path)
         "--no-compile",
         "pandas",
         "grpcio-tools==1.76",
-        str(repository_root),
+        f"git+{repository_root.as_uri()}",
     )
     sources = repository_root / "proto"
     for source in sources.glob("*/v1/*.proto"):

@@ -52,6 +52,8 @@ if hasattr(os, "register_at_fork"):  # Windows cannot fork
 
 def background_loop() -> asyncio.AbstractEventLoop:
     """Returns this process's background event loop, starting it on first use."""
+    if running := _LOOPS.get(os.getpid()):  # no lock, because the garbage collector may call this
+        return running
     with _LOCKS[0]:
         loop = _LOOPS.get(os.getpid())
         if loop is None:

@@ -1,8 +1,8 @@
 """Renews open holds in the background before they expire.
 
 Inside `async with client.holds.reserve(...)`, the hold is extended whenever half of its lifetime
-has passed, and observed usage is captured at the same time. A response can therefore take any
-amount of time, and a crash loses at most half a lifetime of usage.
+has passed, and observed usage is captured at the same time. A crash therefore loses at most half a
+lifetime of usage. The payer can prevent extensions, for example by ending its mandate.
 
 A hold is not extended if it was only awaited, if its payer is another process, or if it has been
 idle for `limits.HOLD_IDLE_S`. Such a hold might never be closed, for example after a dropped

@@ -336,7 +336,7 @@ class Hold:
 
     def _begin_observing(self, source: CaptureSource) -> None:
         """Ensures that usage is captured even if the hold's `with` statement never exits."""
-        self._process_id = process_id()
+        adopt(self)
         if source is not self._source:
             require_source(source)
             self._source = source
@@ -415,6 +415,7 @@ class Hold:
             expires_in_s: The new expiry in seconds from now, or None to keep the current one.
         """
         additional = require_amount(additional)
+        adopt(self)
         place = self._join_queue() if additional else None
         try:
             return await self._extend(additional, expires_in_s)
@@ -545,6 +546,7 @@ class Hold:
         return None
 
     async def _settle_in_order(self, record: Capture | Release, payee: Signer) -> Receipt:
+        adopt(self)
         if not self._settling_on and not self._queue:
             return await self._settle(record, payee)
         place = self._join_queue()
@@ -634,6 +636,11 @@ class ServedHold(Hold):
 def is_inherited(hold: Hold) -> bool:
     """Whether this is a forked child that has not used the hold, which its parent will end."""
     return hold._process_id != process_id()  # noqa: SLF001 - of this module
+
+
+def adopt(hold: Hold) -> None:
+    """Makes this process responsible for ending a hold that it may have inherited."""
+    hold._process_id = process_id()  # noqa: SLF001 - of this module
 
 
 def end_in_background(hold: Hold, *, is_complete: bool = False) -> None:

@@ -20,7 +20,7 @@ from tallystick.base.blocking_calls import (
 )
 from tallystick.base.hold_renewal import charging
 from tallystick.errors import TallystickError
-from tallystick.holding._hold import end_in_background, is_inherited
+from tallystick.holding._hold import adopt, end_in_background, is_inherited
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.results import Receipt
 from tallystick.transport.background_tasks import BackgroundTasks
@@ -126,6 +126,7 @@ class BlockingHold(Blocking[Hold]):
 
     def __enter__(self) -> Self:
         """Starts renewing the hold automatically."""
+        adopt(self._twin)
         _ENTERED[self._twin] = None
         background_loop().call_soon_threadsafe(self._twin.keep_open)
         return self

@@ -14,7 +14,14 @@ from typing import Any
 
 from tallystick.base.hold_renewal import charging
 from tallystick.errors import TallystickError
-from tallystick.holding._hold import AskPayer, Hold, HoldRecords, end_in_background, is_inherited
+from tallystick.holding._hold import (
+    AskPayer,
+    Hold,
+    HoldRecords,
+    adopt,
+    end_in_background,
+    is_inherited,
+)
 from tallystick.transport.background_tasks import BackgroundTasks, log_failure
 from tallystick.transport.finalization import is_collecting
 from tallystick.transport.fork_safety import running_loop
@@ -45,6 +52,8 @@ class Reservation:
         """Places the hold and starts renewing it automatically."""
         if self._hold is None:
             self._hold = await self._open_hold()
+        else:
+            adopt(self._hold)
         self._hold.keep_open()
         return self._hold
 

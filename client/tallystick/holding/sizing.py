@@ -16,6 +16,7 @@ clock, randomness or ledger state.
 
 from bisect import bisect_left, insort
 from collections import OrderedDict, deque
+from operator import index
 from typing import Final, Protocol
 
 from tallystick.errors import InvalidArgument, LookupFailed
@@ -77,7 +78,7 @@ class PastCaptures:
         """Records a captured amount, dropping the oldest one if the history is full."""
         past = self._past.setdefault((payee, label), _SlidingWindow())
         self._past.move_to_end((payee, label))
-        past.add(int(amount), self._window)
+        past.add(index(amount) if hasattr(amount, "__index__") else amount, self._window)
         if len(self._past) > MAX_LABELS:
             self._past.popitem(last=False)
 

@@ -67,7 +67,10 @@ async def payment(
         raise HTTPException(401, "Unknown API key.")
     terms, amount = await current_offer()
     if mandate:  # the ledger checks that the mandate is for this account
-        reservation = ledger.holds.reserve(account, REVENUE, amount, terms=terms, mandate=mandate)
+        life_s = 2 * MAX_DURATION_S  # it needs no extension, which the consumer could prevent
+        reservation = ledger.holds.reserve(
+            account, REVENUE, amount, terms=terms, mandate=mandate, expires_in_s=life_s
+        )
     else:
         reservation = ledger.holds.accept(
             hold,

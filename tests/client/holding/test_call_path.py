@@ -287,3 +287,10 @@ async def test_caches_do_not_confuse_terms(card):
     before = record.encode(b"n" * 64)
     terms.tiers.append(b"t" * 16)
     assert record.encode(b"n" * 64) != before
+
+
+async def test_a_fraction_among_past_captures_is_not_truncated(market, reserve):
+    past = ts.PastCaptures()
+    past.add(market.payee_account, "", 12.5)
+    with pytest.raises(TypeError):
+        await reserve(sizing=ts.RollingP95(past, min_samples=1))

@@ -108,6 +108,20 @@ def test_a_collected_generator_can_report_its_usage_and_close_its_client(blockin
     assert_captured_and_closed(market, 7)
 
 
+def test_a_child_ends_an_inherited_hold_that_it_enters(blocking):
+    market, client = blocking
+    hold = client.holds.reserve(market.payer_account, market.payee_account, 9, payee=market.payee)
+    hold._twin._process_id = 0  # as after a fork
+    with hold:
+        pass
+    assert_captured_and_closed(market, 0)
+
+
+def test_a_blocking_call_needs_no_lock_that_the_collector_may_have_interrupted(blocking):
+    with blocking_calls._LOCKS[0]:
+        assert blocking[1].status()
+
+
 def test_the_blocking_client_accepts_a_hold(blocking):
     market, client = blocking
     accounts = {"payer_account": market.payer_account, "payee_account": market.payee_account}
