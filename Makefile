@@ -296,7 +296,7 @@ test-agents: build
 	@npm install --prefix .build/agents --loglevel=error --no-audit --no-fund \
 		@openai/codex@$(or $(AGENTS),0.177.4) @anthropic-ai/claude-code@$(or $(AGENTS),2.1.358)
 	@unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' - \
-		$(BIN)/pytest -m agents tests/agents $(PYTEST_FLAGS)
+		$(BIN)/pytest -m agents tests/agents $(SUITE_FLAGS)
 
 $(REAL)/llama/bin/llama-server:
 	@command -v micromamba >/dev/null || { \

@@ -36,6 +36,7 @@ PARTS: Final = {
     "last-release": "test-upgrade test-last-release",
     "install": "test-install",
     "real": "test-real",
+    "agents": "test-agents",
     "browser": "test-browser",
     "faults": "test-faults",
     "operations": "test-operations",
