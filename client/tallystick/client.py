@@ -117,7 +117,7 @@ class Client(BlockingOldNames, Blocking["AsyncClient"]):
     ) -> None:
         """Closes the client."""
         if is_background_loop():  # the garbage collector has closed a generator
-            run_cleanup(self._twin.close())
+            run_cleanup(self._core.close())
         else:
             self.close()
 

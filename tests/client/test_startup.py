@@ -29,7 +29,7 @@ sys.meta_path.insert(0, LoopWatch())
 UNUSED = """
 unused = loaded(
     "pydantic_settings rich h11 tallystick.async_client "
-    "tallystick.prices tallystick.resources.holds"
+    "tallystick.prices tallystick.reading.changes tallystick.resources.holds"
 )
 assert not unused, unused
 """
@@ -50,6 +50,7 @@ async def main():
         except ts.InsufficientFunds:
             pass
         assert [each async for each in client.history("ann.eur")]
+        await client.history.restore_since(0)
         await client.proofs.receipt("ann.eur", paid.sequence)
         ben = ts.read_key_file(Path("keys/ben.key")).signer()
         async with client.holds.reserve("ann.eur", "ben.eur", 5, payee=ben) as hold:

@@ -22,7 +22,6 @@ from tallystick.errors import ConfigurationError, InvalidArgument, ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
 from tallystick.reading.card_cache import CardCache
-from tallystick.reading.changes import ChangeReader
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.reading.membership import MembershipTracker
 from tallystick.reading.quotas import Quotas, read_quotas
@@ -51,6 +50,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 if TYPE_CHECKING:
     from tallystick.base.hold_state import HoldState
+    from tallystick.reading.changes import ChangeReader
 
 # For drafts that only explain a rejection, so that they consume no real randomness.
 _FIXED_RANDOMNESS = Environment(random_bytes=lambda count: b"\x01" * count)
@@ -87,7 +87,7 @@ class Connection:
     and idle timers do not. So the sockets can be closed when the connection is garbage.
     """
 
-    _changes: ChangeReader | None
+    _changes: "ChangeReader | None"
     _holds: "HoldState | None"
 
     def __init__(
@@ -141,10 +141,12 @@ class Connection:
         return self._reader
 
     @property
-    def changes(self) -> ChangeReader:
+    def changes(self) -> "ChangeReader":
         self._bind_to_loop()
         if self._changes is None:
             self._changes = self._new_change_reader()
+            if self._submitter.is_closed:
+                self._changes.close()
         return self._changes
 
     @property
@@ -153,7 +155,8 @@ class Connection:
         if asyncio.get_running_loop() is not self.loop:
             self._bind_to_loop()
         if self._holds is None:
-            # A program that only pays does not load the code for holds.
+            # A program that only pays does not load this module. Callers import it in advance,
+            # because an import would block the event loop.
             from tallystick.base.hold_state import HoldState  # noqa: PLC0415
 
             self._holds = HoldState(
@@ -190,7 +193,8 @@ class Connection:
 
     def close_readers(self) -> None:
         """Ends the change streams and the background work of reads."""
-        self.changes.close()
+        if self._changes is not None:
+            self._changes.close()
         if self._holds is not None:
             self._holds.admission.close()
         self._reader.close()
@@ -242,7 +246,9 @@ class Connection:
         self._shared_reads = SharedReads()
         self._changes = self._holds = None  # created on first use
 
-    def _new_change_reader(self) -> ChangeReader:
+    def _new_change_reader(self) -> "ChangeReader":
+        from tallystick.reading.changes import ChangeReader  # noqa: PLC0415 - as for holds
+
         decisions = None if self.genesis is None else self.decisions
         return ChangeReader(
             lambda: self.reader, self.pool, self.ledger_id, decisions, self.environment.now_ns

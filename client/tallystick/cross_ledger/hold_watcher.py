@@ -15,6 +15,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
 
+import tallystick.reading.changes  # noqa: F401 - or the event loop would import it
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.cross_ledger.history_search import first_confirmed

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final, Protocol, TypeAlias
 
+import tallystick.base.hold_state  # noqa: F401 - or the event loop would import it
 from tallystick.base.connection import Connection
 from tallystick.base.hold_renewal import HoldRenewer, charging
 from tallystick.base.rate_card_reader import CardReader

@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 
+import tallystick.reading.changes  # noqa: F401 - or the event loop would import it
 from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
