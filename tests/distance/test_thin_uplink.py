@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 from tests.apps.gateway.processes import ACME, add_parties, whose
 from tests.distance.ledgers import behind_proxy, move_apart
+from tests.stalls import LoopClock
 
 from tallystick import (
     AsyncClient,
@@ -46,6 +47,14 @@ class Payout:
     async def paid(self):
         return await self.client.accounts.balance(self.payee)
 
+    async def first_paid(self, paying):
+        """Waits until a running payout has paid some rows, or raises its error."""
+        while not (paid := await self.paid()):
+            if paying.done():
+                paying.result()
+            await asyncio.sleep(0.05)
+        return paid
+
 
 @pytest.fixture(scope="module")
 def layout(tmp_path_factory):
@@ -77,8 +86,12 @@ def connect(layout, network):
         network.set_client_bandwidth(mbit_per_s)
         genesis = Genesis.decode(layout.genesis)
         made = AsyncClient(endpoints, genesis, tls=layout.ca_pem, signer=acme, **options)
-        async with made:
-            yield Payout(made, book.account("acme.usd"), payee)
+        (clock := LoopClock()).start()  # or the client takes a stall for a silent node, and resends
+        try:
+            async with made:
+                yield Payout(made, book.account("acme.usd"), payee)
+        finally:
+            clock.stop()
 
     return connected
 
@@ -175,8 +188,7 @@ async def test_an_interrupted_adaptive_payout_resumes(connect, network):
         paying = asyncio.create_task(
             payout.pay(rows, idempotency_keys=keys, adaptive=True, deadline_s=3)
         )
-        while not await payout.paid():  # noqa: ASYNC110 - only the ledger knows
-            await asyncio.sleep(0.05)
+        await payout.first_paid(paying)
         network.set_client_bandwidth(0.01)
         with pytest.raises(BatchInterrupted) as caught:
             await paying
@@ -199,9 +211,7 @@ async def test_an_adaptive_payout_survives_its_distant_leader(connect, layout, n
         move_apart(network)
         leader = (await payout.client.status(payout.client.endpoints[-1])).raft_id
         paying = asyncio.create_task(payout.pay(rows, adaptive=True))
-        while not (paid := await payout.paid()):  # noqa: ASYNC110 - only the ledger knows
-            await asyncio.sleep(0.05)
-        assert paid < rows
+        assert await payout.first_paid(paying) < rows
         kill_node(layout, leader)
         result = await paying
         assert await payout.paid() == rows
