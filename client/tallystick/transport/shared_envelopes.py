@@ -288,6 +288,8 @@ class _SharedEnvelope:
 
     def _time_out(self, record: PendingRecord) -> None:
         """Ends one caller's wait. The envelope is still retried for the others."""
+        if record.outcome is not None:  # it was accepted, and a neighbor awaits confirmation
+            return
         try:
             error = outcome_unknown(self.envelope, "the deadline passed")
         except Exception:  # noqa: BLE001 - signing has failed, which the submitter reports to all

@@ -294,3 +294,18 @@ async def test_a_fraction_among_past_captures_is_not_truncated(market, reserve):
     past.add(market.payee_account, "", 12.5)
     with pytest.raises(TypeError):
         await reserve(sizing=ts.RollingP95(past, min_samples=1))
+
+
+async def test_a_deadline_does_not_end_a_paid_capture_again(market, provider, reserve, caplog):
+    async def confirm(_envelope, receipt, _source):
+        await asyncio.sleep(25)
+        return receipt
+
+    hold = await reserve()
+    with patch.object(provider._connection.submitter, "_lookup", confirm):
+        rejected = asyncio.create_task(provider.holds.capture(hold.id, 101))
+        assert (await provider.holds.capture(hold.id, 5, deadline_s=20)).ok
+        market.cluster.loop_clock.advance_s(25)
+        with pytest.raises(ts.HoldRefused):
+            await rejected
+    assert not caplog.records
