@@ -206,11 +206,12 @@ class Session:
                     plan = with_channels(plan, PAYEES, funds // 2)
                 if profile is Profile.USAGE:
                     plan = with_cards(plan, PAYEES)
-                if profile in CALL_PROFILES:
-                    plan = with_cards(plan, 1)
                 if profile is Profile.MANDATES:
                     plan = with_mandates(plan)
                 submit_plan(layout, plan)
+                if profile in CALL_PROFILES:  # last, or the setup could outlast the card's notice
+                    plan = with_cards(replace(plan, groups=()), 1)
+                    submit_plan(layout, plan)
                 if profile is Profile.HISTORY:  # each block has a payment of every account
                     blocks = (
                         single_messages(seed, plan.population, CLIENT_COUNT, in_turn=True)
