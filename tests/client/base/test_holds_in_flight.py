@@ -17,20 +17,16 @@ QUOTAS = Quotas(Quota(0, ENVELOPE_LIMIT), UNUSED, UNUSED, UNUSED, 0, 1)
 
 @pytest.mark.parametrize("refreshes", [False, True], ids=["before a read", "during a read"])
 async def test_holds_in_flight_use_up_the_quota(refreshes):
-    placing, tasks, responds = asyncio.Queue(), [], asyncio.Event()
+    responds = asyncio.Event()
 
     async def read_quotas(_):
         await responds.wait()
         return QUOTAS
 
-    async def place_forever():
-        placing.put_nowait(None)
-        await asyncio.Event().wait()
-
     async def start_holds(count):
         for _ in range(count):
-            tasks.append(asyncio.create_task(admission.admit(PAYEE, place_forever, TimeLeft(None))))
-            await asyncio.wait_for(placing.get(), 30)
+            await admission.admit(PAYEE, TimeLeft(30))
+            await asyncio.sleep(0)  # lets a read start
 
     admission = HoldAdmission(read_quotas, now_ns=lambda: 0)
     responds.set()
@@ -49,5 +45,3 @@ async def test_holds_in_flight_use_up_the_quota(refreshes):
     with pytest.raises(PayeeOverloaded):
         await admission.admit_presigned(PAYEE, TimeLeft(None))
     admission.close()
-    for task in tasks:
-        task.cancel()

@@ -268,8 +268,8 @@ async def test_interrupted_multi_envelope_card_publication_resumes(
     lines = _many(shop, 60)
     if fails:
         with monkeypatch.context() as patch:
-            connection = market.client._connection
-            patch.setattr(connection, "send_draft", _only_once(connection.send_draft))
+            submitter = market.client._connection.submitter
+            patch.setattr(submitter, "begin", _only_once(submitter.begin))
             with pytest.raises(errors.ConnectionFailed):
                 await shop.publish(lines)
         (begun,) = await market.client.cards(signer=market.payee)
