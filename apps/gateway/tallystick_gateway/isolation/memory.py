@@ -88,7 +88,7 @@ def size_of(value: object) -> int:
 def size_when_parsed(data: bytes, max_bytes: int) -> int:
     """Estimates the memory that parsing JSON takes. Stops counting above `max_bytes`."""
     # The parser copies its input, and one wide character makes a string take four bytes for each.
-    size = len(data) * (2 if data.isascii() and b"\\u" not in data else 5)
+    size = len(data) * (2 if data.isascii() and data.find(b"\\u") < 0 else 5)
     if len(data) < limits.BULK_BYTES:
         return size + _structure_size(data)
     quotes, escape = 0, b""
