@@ -497,7 +497,8 @@ class Hold:
             if self._settling_on or self._queue or self._unpriced_usage:
                 await self._catch_up()
             if self._is_open:
-                await self._settle(self._next_capture(final=True) or Release(self.id), self._payee)
+                record = self._next_capture(final=True)
+                await (self._settle(record, self._payee) if record else self.release())
         except HoldExpired:
             self._on_closed()  # expiry released the rest, which is fine unless usage was lost
             if self._observed > self._captured:

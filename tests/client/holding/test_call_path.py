@@ -131,6 +131,13 @@ async def test_a_call_that_is_cancelled_at_any_moment_ends_once(
     assert not caplog.records
 
 
+async def test_the_end_of_an_unused_hold_calls_its_release(reserve):
+    with patch.object(ts.Hold, "release", autospec=True, side_effect=ts.Hold.release) as release:
+        async with reserve() as hold:
+            await asyncio.gather(hold.end(), hold.end())
+    release.assert_awaited_once_with(hold)
+
+
 async def test_an_override_of_capture_finishes_after_a_cancellation(provider, card, reserve):
     capture, amounts = provider.holds.capture, []
 
