@@ -47,6 +47,7 @@ _MONEY_STEM: Final = re.compile(
     "|exchange|value|pric|cost|balance|bonus|reward|commission|compensat|earn|expens|deposit"
     "|withdraw|quot|income|revenue|royalt|monnaie|valuut|m[eě]na$|pag[ao]|montant|importe"
     "|(amt|sum|summe|fee|tax|net|gross|sent|wire|iso|fx|curr?|crcy|owed|due|in|as)s?$"
+    "|.*(pay|paid|amount|curr?$)|(curr?|iso)code"
     "|(para|uang|waers|whg)$|.*(zahl|geld|einheit|betrag|плат|сумм|[付款钱額额払]|结算|[单単單]位)"
 )
 # These headings say nothing about their column.

@@ -14,7 +14,8 @@ UNRELATED_HEADINGS = "team,campaign,team type,security team,resource,community,s
 MONEY_HEADINGS = (
     "reimbursed in,owed in,dueIn,QUOTED_IN,bonus,reward,commission,compensation,earnings,expense,"
     "deposit,withdrawal,refund,prepaid,monnaie,valuutta,Měna,para birimi,mata uang,WAERS,Whg,"
-    "unidad,単位,單位,Auszahlung,Unnamed: 3,Column4"
+    "unidad,単位,單位,Auszahlung,Unnamed: 3,Column4,TXNCUR,txncurr,CURCODE,ISOCODE,NETPAY,"
+    "overpayment"
 )
 FALSE_PAIRS = (
     "Payout currency,Payout fee",
