@@ -23,7 +23,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import wait_ready
 
 __all__ = ["cluster_directory", "run"]  # fixtures
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 SALE = r"""$ tallystick cluster up
 $ tallystick principal new shop acme

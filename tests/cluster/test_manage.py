@@ -220,6 +220,7 @@ def test_node_starts_on_a_full_disk_after_freeing_space(
         process.wait()
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
 def test_node_can_be_started_killed_restarted_and_stopped(cluster: ClusterLayout) -> None:
     start_node(cluster, 1)
@@ -247,6 +248,7 @@ def test_node_can_be_started_killed_restarted_and_stopped(cluster: ClusterLayout
     assert not (cluster.node_directory(1) / PID_FILE).exists()
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
 def test_startup_failure_error_quotes_the_node_log(cluster: ClusterLayout) -> None:
     (cluster.node_directory(1) / INCARNATION_FILE).unlink()
@@ -295,6 +297,7 @@ def test_no_leader_error_reports_expired_certificates(tmp_path: Path) -> None:
         wait_ready(expired, 0)
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
 def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
     three = create_cluster(tmp_path / "three", node_count=3, now_ns=time.time_ns())
@@ -310,6 +313,7 @@ def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
         stop_nodes(three)
 
 
+@pytest.mark.extended
 def test_a_killed_process_counts_until_its_last_thread_is_gone(tmp_path: Path) -> None:
     """The main thread exits first, while the other threads still hold the store's lock."""
     lock = tmp_path / "lock"

@@ -3,7 +3,7 @@
 import pytest
 from tests.cluster import shared_holds_soak
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 def test_shared_holds_are_paid_or_released_through_a_kill(tmp_path):

@@ -10,7 +10,7 @@ import pytest
 
 from tallystick_cluster import testing
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 _UNCLOSED_WATCH = """
 import sys

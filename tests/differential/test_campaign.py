@@ -23,7 +23,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.results import Cause
 from tallystick_ledger.rules import NEWEST
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 BLOCKS_PER_LEDGER = 100
 # These seeds produce every code often enough. Adding a record kind can change that.
@@ -101,7 +101,6 @@ def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
     assert tally.pairs[raw.CREDIT_LIMIT, Code.CAP_EXCEEDED] >= MIN_OF_A_CODE
 
 
-@pytest.mark.extended
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("third", range(3))
 def test_engines_agree_on_10000_random_blocks(

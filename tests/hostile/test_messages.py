@@ -17,7 +17,7 @@ from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id
 from tallystick_ledger.records import Tick
 from tallystick_ledger.signing.keys import SigningKey
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 FULL = 2_730
 # An offset in the S half of the signature.

@@ -15,7 +15,7 @@ from tallystick_gateway.customers import enrolment
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.store import customers, members
 
-pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.install, pytest.mark.timeout(600), pytest.mark.extended]
 SHOWN_IN_REPORTS = ("name", "account", "tag", "parent", "label", "member", "made_at", "revoked_at")
 
 

@@ -28,6 +28,7 @@ def test_further_seeds(seed: int) -> None:
     run(seed)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("seed", "mbit_per_s"),
     [

@@ -39,6 +39,7 @@ def test_ledger_survives_random_faults(seed: int) -> None:
     assert play(seed, seconds=5.0).seen["Receipt"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "rtt_ms",
     [
@@ -54,6 +55,7 @@ def test_distant_ledger_survives_random_faults(nodes: int, rtt_ms: int) -> None:
     assert any(each.seen["reads"] for each in runs)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("nodes", "rtt_ms"), [(3, 150), pytest.param(5, 300, marks=pytest.mark.extended)]
 )

@@ -42,7 +42,7 @@ from tallystick.cross_ledger.route_offers import sign_offers
 from tallystick_ledger.proofs.cross_ledger import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 REFERENCES = itertools.count(1)
 PAYEE = "provider@north"
 AMOUNT, PRICE, FEE = 9_000, 1_273, 23  # 90 CNY are 12.50 USD; 1 % of that is 12.5 cents

@@ -17,6 +17,8 @@ from tallystick_bridge import limits
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
 from tallystick_cluster.manage import stop_nodes
 
+pytestmark = pytest.mark.extended
+
 __all__ = ["cluster_directory", "run"]  # fixtures
 
 
@@ -31,7 +33,6 @@ def _stop(name: str) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 @pytest.mark.usefixtures("cluster_directory")
 @pytest.mark.unforked
 def test_two_region_walkthrough_runs_as_documented(run, page):

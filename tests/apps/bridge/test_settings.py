@@ -8,7 +8,7 @@ from tallystick.texts.settings_files import validate_settings
 from tallystick_bridge import Relayer, Settings
 from tallystick_bridge.settings import RouteSettings
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def refusal(scene, lines) -> str:

@@ -15,7 +15,7 @@ from tallystick_gateway import ApiKeys, Restrictions, limits
 
 __all__ = ["hook"]  # fixtures
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 USAGE = {"prompt_tokens": 7, "completion_tokens": 5}
 

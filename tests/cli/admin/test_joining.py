@@ -23,7 +23,7 @@ from tallystick_node.admin.join import JOINING_FILE, JoinFile
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.process_setup import launch_environment
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 class Provider:

@@ -99,6 +99,7 @@ def test_a_ledger_is_never_overwritten() -> None:
     assert files_in("ledger") == before
 
 
+@pytest.mark.extended
 def test_a_bundle_is_installed_once_on_a_new_volume() -> None:
     (prepared,) = run("prepare ledger --host a")["nodes"]
     shutil.copy("ledger/node-1.zip", "copy.zip")
@@ -127,6 +128,7 @@ def test_a_damaged_or_foreign_bundle_writes_nothing() -> None:
     assert b"unwanted" not in files_in(".").values()
 
 
+@pytest.mark.extended
 def test_a_founder_sends_and_receives_no_secrets() -> None:
     run("node request founder --raft-id 2")
     run("node request other --raft-id 2")
@@ -169,6 +171,7 @@ def test_prepare_says_whose_each_operator_key_is() -> None:
     assert f"{added}\n" in shown
 
 
+@pytest.mark.extended
 def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
     own, other = (run(f"key new {each}.key")["public_key"] for each in ("own", "other"))
     run("node request node --raft-id 2 --operator own.key")
@@ -200,6 +203,7 @@ def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
     assert load_profile("node-profile").read_signer().public_key.hex() == own
 
 
+@pytest.mark.extended
 def test_a_preparing_founder_gets_no_second_operator_key() -> None:
     own = run("key new own.key")["public_key"]
     run(f"node request node --raft-id 1 --operator {own}")
@@ -211,6 +215,7 @@ def test_a_preparing_founder_gets_no_second_operator_key() -> None:
     assert (profile, load_profile(profile).endpoints) == ("node/profile", ("a:7401",))
 
 
+@pytest.mark.extended
 def test_an_unwritable_profile_only_causes_a_warning() -> None:
     run("node request node --raft-id 1")
     (node,) = run("prepare ledger --host a --request node/request.json")["nodes"]
@@ -229,6 +234,7 @@ def test_an_invalid_operator_key_is_refused() -> None:
         assert "is not a key request" in error_of("prepare ledger --host a --request bad.json")
 
 
+@pytest.mark.extended
 def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     run("prepare ledger --host a")
 
@@ -253,6 +259,7 @@ def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatc
     assert "is a node's directory" in error_of("node save-keys node other")
 
 
+@pytest.mark.extended
 def test_interrupted_installation_can_be_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     run(f"prepare ledger {THREE}")
     with monkeypatch.context() as patch:
@@ -275,6 +282,7 @@ def test_two_founders_cannot_share_a_key(name: str) -> None:
     assert ("is not a key request" if name == "certificate" else "that node 1 also uses") in error
 
 
+@pytest.mark.extended
 def test_derived_ports_follow_a_move() -> None:
     run("prepare ledger --host a")
     run("node install ledger/node-1.zip node")
@@ -336,6 +344,7 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[Hosts]:
         yield made
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
 def test_two_nodes_installed_again_cannot_outvote_the_third(hosts: Hosts) -> None:
     hosts.lose(1, 3)
@@ -352,6 +361,7 @@ def test_two_nodes_installed_again_cannot_outvote_the_third(hosts: Hosts) -> Non
     assert [hosts.processes[each].wait(60) for each in (1, 3)] == [ExitCode.REFUSED] * 2
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
 def test_the_key_backups_recover_a_node_and_restore_the_ledger(hosts: Hosts) -> None:
     run("key add auditor --scope audit")

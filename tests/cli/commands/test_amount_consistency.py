@@ -310,8 +310,8 @@ def _owe(world: World) -> None:
     world.words["CLAIM"] = claim.hex()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.thorough)])
-@pytest.mark.thorough
 def test_typed_printed_and_posted_amounts_agree(worlds: Callable[[int], World], seed: int) -> None:
     world = worlds(seed)
     own = next(iter(world.units))

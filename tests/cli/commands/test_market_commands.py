@@ -16,7 +16,7 @@ from tallystick import Client
 from tallystick.prices import bundled_book
 from tallystick_cli.command_table import entries
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 __all__ = ["at_once", "cluster", "market", "run"]  # fixtures
 

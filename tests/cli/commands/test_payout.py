@@ -70,6 +70,7 @@ def pay_by_sdk(key, amount):
         return client.payments.transfer("till", "shop", amount, idempotency_key=key).sequence
 
 
+@pytest.mark.extended
 def test_each_ordinary_form_is_the_same_payout(pay):
     for text in SAME_PAYOUT:
         rows = pay(text, "--dry-run", "--json").json["rows"]
@@ -83,6 +84,7 @@ def test_each_ordinary_form_is_the_same_payout(pay):
     assert received() == TOTAL
 
 
+@pytest.mark.extended
 def test_a_file_with_a_problem_pays_nothing(pay):
     for text, cause in REFUSED.items():
         ran = pay(text)

@@ -23,7 +23,7 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import NameKind, QuoteLine, ServedUsage
 
 __all__ = ["layout", "run"]
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 PAID = "0.000014 USD for chat: 14 input"
 
 

@@ -15,7 +15,7 @@ from tallystick.prices.litellm_fields import Field, classify
 from tallystick.prices.meters import BY_LABEL
 from tallystick_cli.commands.prices import app
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ from tallystick_cli import main
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 PAGE = "docs/guides/statements.md"
 OUTPUT = re.compile(r"```console\n(.*?)```", re.DOTALL)

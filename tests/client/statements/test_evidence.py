@@ -22,6 +22,8 @@ from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
 from tallystick_ledger.records import Scope
 
+pytestmark = pytest.mark.extended
+
 __all__ = ["behind_ns", "cluster", "hub", "layout", "market", "run"]
 
 OFFLINE = (
@@ -77,7 +79,6 @@ def check_offline(run, monkeypatch, directory, online, unpaid):
     assert (ran.json["refunded"], ran.json["commission"]["collected"]) == ("40000", "2000")
 
 
-@pytest.mark.thorough
 def test_evidence_gives_the_same_result_unless_altered(hub, cluster, run, tmp_path, monkeypatch):
     proofs = type(hub.provider.proofs)
     monkeypatch.setattr(proofs, "members", lambda _: MembersFile(cluster.genesis))
@@ -111,7 +112,6 @@ def test_evidence_gives_the_same_result_unless_altered(hub, cluster, run, tmp_pa
 
 
 @pytest.mark.cluster
-@pytest.mark.thorough
 @pytest.mark.timeout(300)
 def test_evidence_from_real_nodes_reconciles_offline(behind_ns, request, run, monkeypatch):
     directory = request.getfixturevalue("layout").directory

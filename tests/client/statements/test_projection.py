@@ -27,7 +27,7 @@ def test_every_kind_and_cause_has_a_booking_rule() -> None:
     assert set(OF_EFFECTS) == set(Cause)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @settings(max_examples=10, deadline=None)
 @given(seed=st.integers(0, 2**32), cut=st.randoms(use_true_random=False))
 def test_closing_balances_match_the_ledger_state(seed: int, cut: Random) -> None:
@@ -50,9 +50,9 @@ def test_closing_balances_match_the_ledger_state(seed: int, cut: Random) -> None
             )
 
 
+@pytest.mark.extended
 @settings(max_examples=4, deadline=None)
 @given(seed=st.integers(0, 2**32))
-@pytest.mark.thorough
 def test_debit_and_credit_sides_agree_on_shared_postings(seed: int) -> None:
     made = random_ledger(seed, BLOCKS)
     posted = 0
@@ -70,7 +70,7 @@ def test_debit_and_credit_sides_agree_on_shared_postings(seed: int) -> None:
     assert posted
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_a_rebuilt_projection_is_the_same() -> None:
     made = random_ledger(7, BLOCKS)
     with project(made) as projection:

@@ -119,7 +119,7 @@ def _booked(projection: Projection) -> dict[tuple[bytes, bytes], dict[bytes, int
     }
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @settings(max_examples=6, deadline=None)
 @given(seed=st.integers(0, 2**32), cut=st.randoms(use_true_random=False))
 def test_usage_totals_match_the_last_captures(seed: int, cut: Random) -> None:
@@ -137,7 +137,7 @@ def test_usage_totals_match_the_last_captures(seed: int, cut: Random) -> None:
             )
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 def test_payer_and_payee_usage_agree_on_random_ledgers() -> None:
     made = random_ledger(5, BLOCKS)
     with project(made) as projection:

@@ -149,7 +149,7 @@ async def run(cluster: FakeCluster, program: str) -> asyncio.subprocess.Process:
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_clients_work_on_both_sides_of_a_fork(cluster: FakeCluster) -> None:
     process = await run(cluster, FORKING + AFTER_CALLS)
     said, _ = await process.communicate()
@@ -157,7 +157,7 @@ async def test_clients_work_on_both_sides_of_a_fork(cluster: FakeCluster) -> Non
     assert process.returncode == 0
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_streams_open_in_later_loops_and_processes(cluster: FakeCluster) -> None:
     process = await run(cluster, FORKING + STREAMS)
     said, _ = await process.communicate()
@@ -187,7 +187,7 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
     assert all(pool.has_let_go for pool in pools)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_fork_during_a_call_raises_an_error_in_the_child(cluster: FakeCluster) -> None:
     node = cluster.nodes[0]
     node.gate = asyncio.Event()
@@ -206,7 +206,7 @@ async def test_fork_during_a_call_raises_an_error_in_the_child(cluster: FakeClus
     assert await process.wait() == 0
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_the_blocking_client_works_under_gevent(cluster: FakeCluster) -> None:
     process = await run(cluster, GREEN)
     said, _ = await asyncio.wait_for(process.communicate(), 60)
@@ -214,7 +214,7 @@ async def test_the_blocking_client_works_under_gevent(cluster: FakeCluster) -> N
     assert process.returncode == 0
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_other_grpc_calls_work_while_the_sdk_starts_under_gevent(
     cluster: FakeCluster,
 ) -> None:

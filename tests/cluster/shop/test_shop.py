@@ -24,7 +24,7 @@ from tallystick_gateway import Route
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings import Console
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @pytest.fixture

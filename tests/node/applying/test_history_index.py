@@ -33,7 +33,7 @@ from tallystick_node.storage import Store
 from tallystick_node.storage.history import RunCatalog, SortedRun
 from tallystick_node.storage.indexes import REBUILD_FILE
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.extended]
 
 
 @dataclass(frozen=True)

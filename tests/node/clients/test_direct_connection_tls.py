@@ -94,7 +94,7 @@ def send_records(port: int, authority: bytes, keys: Path, plain_texts: list[byte
     return b""
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_tls_write_failure_closes_connection_and_node_keeps_serving(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -111,7 +111,7 @@ async def test_tls_write_failure_closes_connection_and_node_keeps_serving(
     assert "failed to respond" not in capsys.readouterr().out
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_too_many_empty_tls_records_close_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
@@ -125,7 +125,7 @@ async def test_too_many_empty_tls_records_close_connection(tmp_path: Path) -> No
                 assert bool(answer) == (count == MAX_RECORDS_WITHOUT_DATA)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_tiny_tls_records_are_processed_in_bounded_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,8 +158,8 @@ async def test_tiny_tls_records_are_processed_in_bounded_batches(
     assert most_unread < 23, "less than a record, whenever more is taken"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("tickets", [MAX_RECORDS_WITHOUT_DATA, MAX_RECORDS_WITHOUT_DATA + 1])
-@pytest.mark.thorough
 async def test_sdk_limits_empty_tls_records_from_node(tmp_path: Path, tickets: int) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)
@@ -202,7 +202,7 @@ async def test_sdk_rejects_certificate_hostname_mismatch(tmp_path: Path) -> None
             )
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_gevent_program_connects_by_hostname_and_exits_cleanly(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (_, layout, _):
         endpoint = layout.endpoints[0].replace("127.0.0.1", "localhost")

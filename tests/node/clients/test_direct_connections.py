@@ -52,6 +52,7 @@ async def until_linked(client: AsyncClient) -> DirectConnection:
     return link
 
 
+@pytest.mark.extended
 async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, _, client):
         link = await until_linked(client)
@@ -63,6 +64,7 @@ async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> 
         assert node.connections.capacities[Pool.CALLS].taken <= calls
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("turns", [1, 2, 3])  # before and after it is sent
 async def test_close_during_message_building_resolves_all_callers(
     tmp_path: Path, turns: int
@@ -83,6 +85,7 @@ async def test_close_during_message_building_resolves_all_callers(
         assert [type(each) for each in ends] == expected
 
 
+@pytest.mark.extended
 async def test_batched_callers_get_own_results_when_one_cancels(
     tmp_path: Path,
 ) -> None:
@@ -107,6 +110,7 @@ async def test_batched_callers_get_own_results_when_one_cancels(
         assert refusal.value.refusal is Code.UNKNOWN_SIGNER
 
 
+@pytest.mark.extended
 async def test_unresponsive_direct_connection_is_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -121,6 +125,7 @@ async def test_unresponsive_direct_connection_is_replaced(
         assert node._channel is not channel
 
 
+@pytest.mark.extended
 async def test_broken_direct_connection_keeps_exactly_once_delivery(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -154,6 +159,7 @@ async def test_response_timeout_does_not_block_other_responses() -> None:
     assert (await other).outcomes == bytes(32)
 
 
+@pytest.mark.extended
 async def test_a_message_waits_while_earlier_messages_get_responses() -> None:
     answer = wire.encode_submit_response(wire.SubmitResponse(bytes(32)))
     link = DirectConnection()
@@ -285,6 +291,7 @@ async def test_node_stops_cleanly_right_after_client_disconnects(tmp_path: Path)
         client.link._transport._connection = Gone(client.link._transport._connection)
 
 
+@pytest.mark.extended
 async def test_client_falls_back_to_grpc_without_direct_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -313,6 +320,7 @@ def half_a_message() -> Iterator[bytes]:
     yield (100).to_bytes(4, "little") + bytes(50)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("say", [too_long, half_a_message])
 async def test_incomplete_message_closes_direct_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, say: "object"
@@ -328,6 +336,7 @@ async def test_incomplete_message_closes_direct_connection(
         await make_principals(client)
 
 
+@pytest.mark.extended
 async def test_garbage_gets_response_and_bad_signatures_close_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         forged = bytearray(await envelope_of(client))
@@ -343,6 +352,7 @@ async def test_garbage_gets_response_and_bad_signatures_close_connection(tmp_pat
         await make_principals(client)
 
 
+@pytest.mark.extended
 async def test_host_is_limited_to_half_of_free_direct_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

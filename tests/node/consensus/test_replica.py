@@ -26,6 +26,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     await made.stop()
 
 
+@pytest.mark.extended
 async def test_all_nodes_agree_on_one_elected_leader(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -57,6 +58,7 @@ async def test_blocks_reach_all_nodes_and_their_disks(cluster: Cluster) -> None:
     await cluster.until_all_have(blocks)
 
 
+@pytest.mark.extended
 async def test_a_follower_refuses_to_propose(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -66,6 +68,7 @@ async def test_a_follower_refuses_to_propose(cluster: Cluster) -> None:
     assert caught.value.leader_id == leader.raft_id
 
 
+@pytest.mark.extended
 async def test_leader_rejects_proposals_over_uncommitted_limit(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
@@ -86,6 +89,7 @@ async def test_leader_rejects_proposals_over_uncommitted_limit(cluster: Cluster)
     assert leader.running.uncommitted_bytes == 0
 
 
+@pytest.mark.extended
 async def test_new_leader_continues_log_after_failover(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(5)
@@ -101,6 +105,7 @@ async def test_new_leader_continues_log_after_failover(cluster: Cluster) -> None
     assert (await cluster.leader()) is not lost
 
 
+@pytest.mark.extended
 async def test_returning_follower_catches_up_from_disk(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
@@ -119,6 +124,7 @@ async def test_returning_follower_catches_up_from_disk(cluster: Cluster) -> None
     await cluster.until(lambda: late.blocks == blocks, "the late follower")
 
 
+@pytest.mark.extended
 async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
@@ -139,6 +145,7 @@ async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.commit(1)
 
 
+@pytest.mark.extended
 async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None:
     await cluster.start()
     await cluster.commit(3)
@@ -150,6 +157,7 @@ async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None
         assert min(indexes) >= committed
 
 
+@pytest.mark.extended
 async def test_a_read_survives_the_loss_of_the_leader(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -166,6 +174,7 @@ async def test_a_read_survives_the_loss_of_the_leader(
     await stopping
 
 
+@pytest.mark.extended
 async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
@@ -182,6 +191,7 @@ async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     blocks += await cluster.commit(2)
 
 
+@pytest.mark.extended
 async def test_leadership_transfer_works_right_after_quorum_check(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,6 +212,7 @@ async def test_leadership_transfer_works_right_after_quorum_check(
     assert len(asked) > 1
 
 
+@pytest.mark.extended
 async def test_full_cluster_restart_loses_no_blocks(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(10)
@@ -214,6 +225,7 @@ async def test_full_cluster_restart_loses_no_blocks(cluster: Cluster) -> None:
     assert len(cluster.up) == len(NODES)
 
 
+@pytest.mark.extended
 async def test_follower_with_full_disk_still_votes(cluster):
     """It stores no blocks, and its votes must not queue behind them."""
     await cluster.start()
@@ -228,6 +240,7 @@ async def test_follower_with_full_disk_still_votes(cluster):
     await cluster.until_all_have(blocks)
 
 
+@pytest.mark.extended
 async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     """A follower stores all that its leader still accepts, or commits would stall silently."""
     small = SimpleNamespace(f_blocks=300 << 8, f_frsize=4096, f_bavail=31 << 8)
@@ -239,6 +252,7 @@ async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     await cluster.until_all_have(await cluster.commit(3))
 
 
+@pytest.mark.extended
 async def test_leader_is_elected_when_all_disks_are_full(cluster):
     """The leader must commit its term's first entry before it can respond to anyone."""
     await cluster.start()

@@ -23,7 +23,7 @@ from tallystick_ledger.ids import Amount
 from tallystick_ledger.records import Transfer
 from tallystick_proto.transport import wire
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 ROUNDS = 3
 LOADED_ROUNDS = 2
@@ -128,7 +128,6 @@ async def test_paused_leader_serves_no_stale_reads_after_resuming(nodes: Nodes) 
     assert await asyncio.to_thread(nodes.faults, witness) == []
 
 
-@pytest.mark.extended
 async def test_a_leader_frozen_under_load_loses_nothing(nodes: Nodes) -> None:
     traffic = await asyncio.to_thread(setup_traffic, nodes.layout)
     witness = AcknowledgementLog()

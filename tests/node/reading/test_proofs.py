@@ -46,7 +46,7 @@ from tallystick_node.storage.merkle_tree import AppendedLeaves
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.extended]
 
 NO_HOLD: Final = HoldId(bytes(16))
 # More than one subtree of 256 leaves, with one envelope per block.

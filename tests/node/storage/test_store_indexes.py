@@ -75,8 +75,8 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
     return reopen(store, tmp_path)  # flushes all column families
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("family", READS)
-@pytest.mark.thorough
 def test_corrupt_index_fails_reads_and_is_cleared_on_restart(
     tmp_path: Path, store: Store, family: str
 ) -> None:

@@ -21,7 +21,7 @@ from tallystick_console.auditor.reports import AuditSync, read_audit_log
 
 __all__ = ["run"]
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 STORY = """
 principal new city alice bob

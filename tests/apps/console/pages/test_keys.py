@@ -13,7 +13,7 @@ from tests.cluster.nodes import until
 from tallystick_console import limits
 from tallystick_gateway import Payer, Restrictions
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 def tag_of(shop, secret: str) -> str:
@@ -123,7 +123,6 @@ def test_saving_a_budget_does_not_copy_the_teams_terms_to_the_member(shop):
     assert (key.models, key.expires_at) == ((), 0)
 
 
-@pytest.mark.extended
 def test_a_child_key_cannot_use_up_its_parents_requests(shop):
     parent = shop.visit(shop.customer("parent"))
     started_s, statuses = time.monotonic(), Counter()

@@ -26,7 +26,7 @@ from tallystick_gateway.store.codes import RedemptionCodes, new_batch_id
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up import TopUps
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 VALUE = 70_000
 
 

@@ -23,7 +23,7 @@ from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store import audit_log, people
 from tallystick_gateway.store.logins import Login, Logins, Role
 
-pytestmark = [pytest.mark.thorough]
+pytestmark = pytest.mark.thorough
 TEAMS = {
     "research": {"members": ["research"], "leads": ["leads"]},
     "listed": {"members": ["listed"], "creates_keys": False},
@@ -129,6 +129,7 @@ def members(shop, team="research"):
     return {each.member.identity: each for each in state.members}
 
 
+@pytest.mark.extended
 def test_groups_give_staff_their_roles_and_the_audit_log_their_names(shop, origins, log_in):
     page = browser(origins).page("/login")
     assert 'href="/ai/console/oidc">Log in with Example' in page
@@ -146,6 +147,7 @@ def test_groups_give_staff_their_roles_and_the_audit_log_their_names(shop, origi
     log_in("otto", "sre", choice="seller", status=403)
 
 
+@pytest.mark.extended
 def test_a_person_with_several_roles_chooses_one(shop, log_in):
     account = shop.team("research").customer.account
     page = log_in("max", "admins", "research", status=200).last.text
@@ -155,6 +157,7 @@ def test_a_person_with_several_roles_chooses_one(shop, log_in):
     assert log_in("max", "admins", "research", choice="seller").get("/codes").status_code == 200
 
 
+@pytest.mark.extended
 def test_a_member_keeps_its_spending_and_stays_removed_with_another_address(shop, log_in):
     team, identity = shop.team("research").customer, "ann@example.com"
     with ThreadPoolExecutor() as threads:
@@ -175,6 +178,7 @@ def test_a_member_keeps_its_spending_and_stays_removed_with_another_address(shop
     assert members(shop).keys() == before.keys() - {identity}
 
 
+@pytest.mark.extended
 def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_in):
     team, payer = shop.team("research"), shop.keys.payer_of("listed")
     log_in("bea", "research")
@@ -189,10 +193,12 @@ def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_i
         log_in(name, "research")
 
 
+@pytest.mark.extended
 def test_a_display_name_is_no_team_because_a_stranger_can_choose_it(log_in):
     log_in("sue", "admins", "shown")  # with a second role, the login would offer a choice
 
 
+@pytest.mark.extended
 def test_a_lead_has_its_power_only_from_its_group_and_until_it_is_removed(shop, log_in):
     team, lead = shop.team("research").customer, log_in("lee", "leads")
     assert lead.get("/team").status_code == 200
@@ -217,6 +223,7 @@ def test_only_a_verified_address_claims_an_imported_member(shop, log_in):
     assert "Una Li" in log_in("una", "research", email_verified=False, name="Una Li").page("/keys")
 
 
+@pytest.mark.extended
 def test_a_login_ends_the_sessions_in_lost_roles(shop, log_in):
     account = shop.team("research").customer.account
     sessions = [
@@ -232,6 +239,7 @@ def test_a_login_ends_the_sessions_in_lost_roles(shop, log_in):
     assert [*map(is_logged_in, sessions)] == [False, False, False, True]
 
 
+@pytest.mark.extended
 def test_staff_without_an_address_have_a_name_and_can_be_logged_out(shop, log_in):
     seller = log_in("x_1", "admins", email=None, name="Xi Wu")
     assert audit_log.page(shop.keys.database, 1, search="Xi Wu")[0].actor == "oidc:x_1 (Xi Wu)"
@@ -239,6 +247,7 @@ def test_staff_without_an_address_have_a_name_and_can_be_logged_out(shop, log_in
     assert not is_logged_in(seller)
 
 
+@pytest.mark.extended
 def test_a_reused_address_claims_a_member_only_after_it_is_unlinked(shop, log_in):
     first, address = log_in("pat", "research"), "pat@example.com"
     assert "unlink" in log_in("successor", "research", email=address, status=400).last.text
@@ -250,6 +259,7 @@ def test_a_reused_address_claims_a_member_only_after_it_is_unlinked(shop, log_in
     log_in("pat", "research", status=400)
 
 
+@pytest.mark.extended
 def test_a_paused_persons_key_neither_calls_nor_logs_in(shop, origins, log_in):
     secret, database = shop.team("research").add("joe@example.com"), shop.keys.database
     log_in("joe", "research")
@@ -268,6 +278,7 @@ def test_a_paused_persons_key_neither_calls_nor_logs_in(shop, origins, log_in):
     assert statuses() == (200, 303)
 
 
+@pytest.mark.extended
 def test_user_info_verifies_an_address_of_the_id_token(shop, provider, log_in):
     shop.team("listed").add("oki@example.com")
     log_in("oki", "listed", email_verified=None, status=400)
@@ -275,6 +286,7 @@ def test_user_info_verifies_an_address_of_the_id_token(shop, provider, log_in):
     log_in("oki", "listed", email_verified=None)
 
 
+@pytest.mark.extended
 def test_an_import_shows_only_the_keys_of_programs_and_what_it_ignored(log_in):
     table = "email,models,<b>Desk\nida@example.com,m-smal,4\nnightly,,5"
     page = log_in("liv", "leads").post("/team/import", table=table).text
@@ -286,6 +298,7 @@ def test_an_import_shows_only_the_keys_of_programs_and_what_it_ignored(log_in):
     assert "a@x" not in page
 
 
+@pytest.mark.extended
 def test_a_leads_rotation_ends_only_the_secrets_that_it_saw_and_removes_nobody(shop, log_in):
     def rotate_own_key(visitor) -> str:
         tag = re.search(r'name="key" value="(\w+)"', visitor.page("/keys"))[1]
@@ -332,6 +345,7 @@ def test_a_callback_works_once_and_only_in_its_browser(origins, begin):
     assert statuses == [303, 401, 401]
 
 
+@pytest.mark.extended
 def test_logins_survive_an_outage_and_a_new_signing_key(provider, begin, log_in):
     visitor, query = begin("sue", "admins")
     provider.is_down = True
@@ -344,6 +358,7 @@ def test_logins_survive_an_outage_and_a_new_signing_key(provider, begin, log_in)
         log_in("sue", "admins", key=old, status=401)
 
 
+@pytest.mark.extended
 def test_invalid_settings_name_their_cause(provider):
     with pytest.raises(ValueError, match="must be an address"):
         Oidc(issuer="http://login.test", client_id="shop")

@@ -17,7 +17,7 @@ from tallystick_gateway.store import audit_log, debits, members
 from tallystick_gateway.store.payments import HELD, Payments
 from tallystick_gateway.store.wanted import PENDING, Wanted
 
-pytestmark = [pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 HOSTILE = "=市场部<img src=x>"
 
 

@@ -5,7 +5,7 @@ import pytest
 from tallystick import Client
 from tallystick_console.web.signed_links import sign_link
 
-pytestmark = [pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 def test_a_signed_link_logs_its_provider_in_once(shop):

@@ -37,7 +37,7 @@ async def budget_of(seller, team, identity):
     return {period: x.amount for period, x in (await seller.members(team))[identity].budget.items()}
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("given", "models", "budget"),
     [
@@ -62,7 +62,7 @@ async def test_a_copy_keeps_the_limits_of_a_removed_member(seller, team):
     assert await budget_of(seller, team, "ci") == INHERITED
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_former_member_with_the_copys_name_widens_nothing(seller, team):
     await seller.service.add(team, [NewMember("ci", {"daily": 99, "monthly": 5})])
     await seller.service.revoke((await seller.service.key_of(team, "ci")).name)
@@ -70,7 +70,7 @@ async def test_a_former_member_with_the_copys_name_widens_nothing(seller, team):
     assert await budget_of(seller, team, "ci") == {"daily": 0, "monthly": 5}
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_a_copy_named_after_its_member_makes_a_new_member(seller, team, is_removed):
     service = seller.service
@@ -104,7 +104,7 @@ async def test_an_expired_copy_stays_expired_with_a_warning(seller, team):
     assert "expiry has passed" in key_warnings.after_adding(seller.service.keys, "ci")
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_following_the_warning_restores_the_main_key(seller, team):
     for _ in range(2):
         assert (await create_again(seller, team, "acme")).member == "acme"
@@ -112,7 +112,7 @@ async def test_following_the_warning_restores_the_main_key(seller, team):
     assert (await create_again(seller, team, "acme", is_lead=True)).member == MAIN
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_another_members_key_with_the_main_keys_name_stays_that_members(seller, team):
     await seller.service.revoke("acme")
     await seller.service.add(team, [NewMember("lea", name="acme", is_lead=True)])

@@ -35,7 +35,7 @@ from tallystick_gateway.store.providers import ProviderStore
 
 __all__ = ["home", "place"]  # fixtures
 
-pytestmark = [pytest.mark.thorough]
+pytestmark = pytest.mark.extended
 
 
 async def test_a_key_reads_its_own_calls_and_receipts_and_no_others(place, monkeypatch):

@@ -87,7 +87,7 @@ async def test_the_hubs_own_server_is_still_trusted(place):
     assert place.charged == [(7, 100, CaptureSource.PROVIDER_REPORTED)]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_server_side_system_prompt_is_paid_even_with_a_tiny_cap(place, hub):
     hub.labs["lab-a"].model.prompt_tokens = 1_000
     async with Gateway(settings(place)) as gateway:
@@ -95,7 +95,7 @@ async def test_a_server_side_system_prompt_is_paid_even_with_a_tiny_cap(place, h
     assert await hub.earned() == {"lab-a": 3 * 1_000 + 4}
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_the_journal_never_has_more_than_the_bounds(place, hub):
     model = hub.labs["lab-a"].model
     model.usage, model.stops_at = {"prompt_tokens": 60_000, "completion_tokens": 9_000}, 2
@@ -115,7 +115,7 @@ async def test_the_journal_never_has_more_than_the_bounds(place, hub):
         await call
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_lying_tokenize_endpoint_is_bounded_too(place, hub):
     model = hub.labs["lab-a"].model
     model.mode, model.counts, model.prompt_tokens = "vllm", "never", 65_000
@@ -184,8 +184,8 @@ def test_tool_calls_have_an_allowance_only_if_the_request_has_tools(tools, paid)
     assert tracker.output_tokens == paid
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("stored", "route", "paid"), [(None, None, 90), (None, False, 79)])
-@pytest.mark.thorough
 async def test_an_older_provider_keeps_hidden_reasoning_with_a_warning(
     place, hub, caplog, stored, route, paid
 ):

@@ -22,7 +22,7 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.store.providers import ProviderStore
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 TWICE = {"input": 2_000, "output": 8_000}
 
 

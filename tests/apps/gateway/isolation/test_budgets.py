@@ -65,7 +65,7 @@ def test_the_estimate_before_parsing_is_near_the_real_size(item):
     assert 0.9 < size_when_parsed(data, 1 << 40) / size_of(json.loads(data)) < 5
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_uploads_count_against_a_key_and_its_children_only(place, hub, memory):  # noqa: F811
     keys, (other, _) = ApiKeys(place.directory), await hub.customer("bob")
     child, large = keys.make_child(keys.get("ann"), "child"), {"unused": "x" * (MB // 2)}
@@ -93,7 +93,7 @@ async def test_connections_serve_again_after_their_refused_uploads_are_discarded
             await asyncio.gather(upload(), upload(), upload())
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_key_that_is_revoked_before_the_body_arrives_gets_401(place, memory):
     body = json.dumps(MODEL | {"messages": HELLO}).encode()
     async with Gateway(place.settings()) as gateway:
@@ -107,7 +107,7 @@ async def test_a_key_that_is_revoked_before_the_body_arrives_gets_401(place, mem
             assert b" 401 " in await reader.readline()
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.usefixtures("memory")
 async def test_an_oversized_response_of_a_provider_causes_a_fallback(place, hub):  # noqa: F811
     async with Gateway(place.settings()) as gateway:
@@ -128,7 +128,7 @@ async def test_an_oversized_response_of_a_provider_causes_a_fallback(place, hub)
             assert served_by(await place.chat(gateway, provider="lab-a")) == "lab-a"
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.usefixtures("memory")
 async def test_a_stream_may_be_longer_than_the_budget(place):
     chunk = {"choices": [{"delta": {"content": "a"}, "finish_reason": "stop"}], "x": "x" * 100_000}
@@ -137,7 +137,7 @@ async def test_a_stream_may_be_longer_than_the_budget(place):
         assert (await place.chat(gateway, stream=True)).text.endswith("[DONE]\n\n")
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize(("party", "status"), [("responses to {}", 429), ("from lab-a", 200)])
 async def test_only_a_providers_full_budget_causes_a_fallback(
     place,
@@ -155,7 +155,7 @@ async def test_only_a_providers_full_budget_causes_a_fallback(
         assert (await place.chat(gateway, provider="lab-b")).status == status  # if abandoned
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_response_counts_until_its_client_has_read_it(place):
     place.model.raw = b'{"data": ["%s"], "usage": {"total_tokens": 1}}' % (b"x" * 30 * MB)
     body = json.dumps(MODEL | {"input": "a"}).encode()
@@ -167,7 +167,7 @@ async def test_a_response_counts_until_its_client_has_read_it(place):
             assert (await place.post(gateway, "embeddings", body)).status == 429
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_request_is_freed_without_the_cycle_collector(place, hub):  # noqa: F811
     def count_requests():
         return sum(type(each) is RequestBuilder for each in gc.get_objects())

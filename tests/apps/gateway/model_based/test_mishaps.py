@@ -17,7 +17,7 @@ from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.store import audit_log, customers, members
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
+pytestmark = [pytest.mark.asyncio, pytest.mark.extended]
 MANAGED = "acme"
 REPLACEMENT = ("revoke", "own.bot"), ("add_again", "own.bot")
 
@@ -94,13 +94,11 @@ async def run(world: World, *operations) -> None:
         await world.attempt(*([operation] if isinstance(operation, str) else operation))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("world", range(2), indirect=True)
 async def test_random_mishaps(world):
     await play(world, 40)
 
 
-@pytest.mark.extended
 @pytest.mark.timeout(300)  # modules with their own limit start early, and this one takes longest
 @pytest.mark.parametrize("world", range(60), indirect=True)
 async def test_further_seeds(world):
@@ -113,7 +111,6 @@ async def test_a_lost_replacement_of_a_key_keeps_its_spending(world, team):
     await repair(world)
 
 
-@pytest.mark.extended
 async def test_a_repair_can_be_killed_at_any_step(world):
     for step in range(8):
         await run(world, "back_up_ledger", ("revoke", "acme.bot"), ("add_again", "acme.bot"))
@@ -124,13 +121,11 @@ async def test_a_repair_can_be_killed_at_any_step(world):
         await repair(world)
 
 
-@pytest.mark.extended
 async def test_the_advice_for_a_lost_member_keeps_its_budget(world):
     await run(world, ("add_member", UNMANAGED, 7), "restore_ledger")
     await repair(world)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("team", [MANAGED, UNMANAGED])
 async def test_a_key_that_is_created_during_its_revocation_works(world, team):
     for _ in range(5):
@@ -138,12 +133,10 @@ async def test_a_key_that_is_created_during_its_revocation_works(world, team):
         await world.check()
 
 
-@pytest.mark.extended
 async def test_the_name_of_a_revoked_copy_grants_nothing(world):
     await run(world, ("reuse_a_copys_name", MANAGED))
 
 
-@pytest.mark.extended
 async def test_a_limit_binds_a_reopened_customer_whose_database_is_older(world):
     await run(world, ("add_team", "late"), ("add_member", "late", 9), "back_up_database")
     await run(world, "restore_ledger", "start", "restore_database", "start")
@@ -151,7 +144,6 @@ async def test_a_limit_binds_a_reopened_customer_whose_database_is_older(world):
     await repair(world)
 
 
-@pytest.mark.extended
 async def test_a_second_restore_does_not_cancel_the_repair_of_a_lost_custody_rotation(world):
     await run(world, "rotate_custody", ("set_budget", "acme.bot", 30), "back_up_database")
     await run(world, "restore_ledger", "restore_database")
@@ -166,7 +158,6 @@ async def test_a_budget_that_both_restores_have_lost_is_not_raised(world):
     assert any("lowest known amount applies: total 0.05." in line for line in world.log)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("step", range(1, 5))
 async def test_a_killed_request_does_not_forget_a_removal_that_the_ledger_shows(world, step):
     await run(world, ("revoke", "acme.bot"), "restore_database")
@@ -175,7 +166,6 @@ async def test_a_killed_request_does_not_forget_a_removal_that_the_ledger_shows(
     assert "acme.bot" not in world.names()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("step", range(3))
 async def test_a_repeated_recovery_tells_custody_rotations_from_removals(world, step):
     await run(world, ("add_member", MANAGED, 9, "acme.kept"), "back_up_database", "rotate_custody")
@@ -187,7 +177,6 @@ async def test_a_repeated_recovery_tells_custody_rotations_from_removals(world, 
     assert [name for name in world.names() if name.startswith(MANAGED)] == ["acme.kept"]
 
 
-@pytest.mark.extended
 async def test_outdated_amounts_of_a_lost_customer_need_the_seller(world):
     await run(world, ("add_team", "late"), ("add_member", "late", 50, "late.bot"))
     await run(world, "back_up_database", "restore_ledger", "restore_database", "start")
@@ -198,7 +187,6 @@ async def test_outdated_amounts_of_a_lost_customer_need_the_seller(world):
     assert any("late: A change of its limit may be lost" in line for line in world.log)
 
 
-@pytest.mark.extended
 async def test_a_budget_for_a_revoked_key_applies_when_the_member_returns(world):
     await run(world, ("revoke", "own.bot"), "restore_database", ("set_budget", "own.bot", 30))
     await run(world, ("revoke", "own.bot"), ("add_again", "own.bot"))
@@ -206,7 +194,6 @@ async def test_a_budget_for_a_revoked_key_applies_when_the_member_returns(world)
     assert world.expected["own.bot"] == {30}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("step", range(1, 7, 2))
 async def test_a_killed_repair_still_lists_a_raise_that_it_cannot_sign(world, step):
     await run(world, ("add_member", UNMANAGED, 50, "own.other"), "back_up_ledger")
@@ -216,7 +203,6 @@ async def test_a_killed_repair_still_lists_a_raise_that_it_cannot_sign(world, st
     await repair(world)
 
 
-@pytest.mark.extended
 async def test_a_member_whose_key_and_budget_are_lost_is_shown_as_stopped(world):
     async def stopped():
         service = world.replicas[0]
@@ -230,7 +216,6 @@ async def test_a_member_whose_key_and_budget_are_lost_is_shown_as_stopped(world)
     assert await stopped() == []
 
 
-@pytest.mark.extended
 async def test_a_repeated_revocation_outlasts_another_restore_of_the_database(world):
     await world.revoke("acme.bot")
     exported = [*audit_log.entries(world.keys.database)]
@@ -240,7 +225,6 @@ async def test_a_repeated_revocation_outlasts_another_restore_of_the_database(wo
     assert "acme.bot" not in world.names()
 
 
-@pytest.mark.extended
 async def test_a_revived_key_gets_the_lower_budget_of_its_lost_successor(world):
     async def add(total):
         new, team = NewMember("", {"total": total}, "plain"), await service.customer(UNMANAGED)
@@ -256,7 +240,6 @@ async def test_a_revived_key_gets_the_lower_budget_of_its_lost_successor(world):
     assert world._limits("plain")[0].amount == 2
 
 
-@pytest.mark.extended
 async def test_a_recovery_finds_a_customer_that_was_reopened_before_a_custody_rotation(world):
     await run(world, ("add_team", "late"), "back_up_database", "restore_ledger", "start")
     await run(world, "rotate_custody", "restore_database")
@@ -264,7 +247,6 @@ async def test_a_recovery_finds_a_customer_that_was_reopened_before_a_custody_ro
     await run(world, ("add_member", "late", 9))
 
 
-@pytest.mark.extended
 async def test_a_return_that_restarts_a_budget_is_listed(world):
     await run(world, ("revoke", "acme.bot"), "rotate_custody", "rotate_custody", "restore_database")
     await repair(world)
@@ -279,7 +261,6 @@ async def test_a_revived_member_is_lowered_whatever_the_ledger_has(world):
     assert world._limits("own.bot")[0].amount == 74
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", ["acme.bot", "own.bot"])
 async def test_a_killed_repair_never_revives_a_key_before_its_budget(world, name):
     await run(world, ("set_budget", name, 30), ("revoke", name), ("add_again", name))
@@ -295,7 +276,6 @@ async def lose_a_key_under_an_anchor(world: World, budget: int) -> None:
     await run(world, ("set_budget", "own.bot", budget), "restore_ledger")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("cure", ["advice", "budget"])
 async def test_a_key_is_not_revived_under_a_budget_that_it_cannot_lower(world, cure):
     await lose_a_key_under_an_anchor(world, 30)
@@ -308,7 +288,6 @@ async def test_a_key_is_not_revived_under_a_budget_that_it_cannot_lower(world, c
     assert (limit.amount, limit.used) == (30, 25)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("budget", [50, 70])
 async def test_a_key_under_an_anchor_is_revived_if_no_lower_budget_is_lost(world, budget):
     await lose_a_key_under_an_anchor(world, budget)
@@ -316,7 +295,6 @@ async def test_a_key_under_an_anchor_is_revived_if_no_lower_budget_is_lost(world
     assert world._limits("own.bot")[0].amount == 50
 
 
-@pytest.mark.extended
 async def test_an_anchor_counts_also_if_the_node_reveals_no_chain(world, monkeypatch):
     await lose_a_key_under_an_anchor(world, 30)
     monkeypatch.setattr(ledger_reads, "delegation_chain", AsyncMock(return_value=()))
@@ -324,7 +302,6 @@ async def test_an_anchor_counts_also_if_the_node_reveals_no_chain(world, monkeyp
     assert not world._limits("own.bot")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("step", range(2, 5))
 async def test_a_killed_request_revives_no_key_before_its_anchors_budget(world, step):
     await lose_a_key_under_an_anchor(world, 30)
@@ -356,7 +333,6 @@ async def replace_a_blocked_key(world: World) -> None:
     await world.add_member(UNMANAGED, world.authorized["own.bot"], "own.bot")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("earlier", [(), ("start",)])
 async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world, earlier):
     await lose_a_key_under_an_anchor(world, 30)
@@ -370,7 +346,6 @@ async def test_a_member_whose_anchor_the_owner_has_revoked_gets_no_new_key(world
     assert any("own.bot is lost or revoked" in text for _, text in world._new_alerts())
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("operation", ["start", ("set_limit", UNMANAGED, 400)])
 async def test_a_superseded_key_stays_unused_if_its_anchors_revocation_is_lost(world, operation):
     await lose_a_key_under_an_anchor(world, 30)
@@ -379,7 +354,6 @@ async def test_a_superseded_key_stays_unused_if_its_anchors_revocation_is_lost(w
     assert not world._limits("own.bot")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("budget", [30, 50])
 @pytest.mark.parametrize("operation", ["start", ("set_limit", UNMANAGED, 400)])
 async def test_the_advice_for_a_key_under_a_revoked_anchor_works(world, operation, budget):
@@ -395,7 +369,6 @@ async def test_the_advice_for_a_key_under_a_revoked_anchor_works(world, operatio
     assert (limit.amount, limit.used) == (budget, budget // 2)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_the_owner_can_add_a_member_again_after_revoking_its_anchor(world, is_lost):
     await run(world, *REPLACEMENT)
@@ -410,7 +383,6 @@ async def test_the_owner_can_add_a_member_again_after_revoking_its_anchor(world,
     assert (limit.amount, limit.used) == (50, 25)
 
 
-@pytest.mark.extended
 async def test_the_advice_for_an_anchor_under_a_revoked_key_works(world):
     await run(world, *REPLACEMENT)
     await revoke_on_ledger(world, (await world.replicas[0].customer(UNMANAGED)).team_key)
@@ -419,7 +391,6 @@ async def test_the_advice_for_an_anchor_under_a_revoked_key_works(world):
     assert world._limits("own.bot")[0].used == 25
 
 
-@pytest.mark.extended
 async def test_a_member_that_returns_under_a_revoked_key_gets_advice_the_second_time(world):
     """A limit of ADR 0033."""
     await world.revoke("own.bot")
@@ -430,7 +401,6 @@ async def test_a_member_that_returns_under_a_revoked_key_gets_advice_the_second_
     assert world._limits("own.bot")[0].used == 25
 
 
-@pytest.mark.extended
 async def test_a_replaced_key_under_a_revoked_anchor_outlives_no_later_budget(world):
     await lose_a_key_under_an_anchor(world, 50)
     await revoke_the_anchor(world)
@@ -438,7 +408,6 @@ async def test_a_replaced_key_under_a_revoked_anchor_outlives_no_later_budget(wo
     assert not world._limits("own.bot")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("lost", ["limit", "takeover"])
 async def test_a_repair_that_ends_the_last_key_under_an_anchor_lists_a_lost_team_key(world, lost):
     await run(world, ("revoke", UNMANAGED))
@@ -457,7 +426,6 @@ async def test_a_repair_that_ends_the_last_key_under_an_anchor_lists_a_lost_team
     assert sum(lost in text for _, text in world._new_alerts()) == 1
 
 
-@pytest.mark.extended
 async def test_a_pending_budget_on_an_anchor_applies_when_the_lost_member_returns(world):
     await run(world, *REPLACEMENT, "back_up_ledger", *REPLACEMENT, ("set_budget", "own.bot", 30))
     await world.attempt("set_budget", "own.bot", 20, kill_after=2)
@@ -466,7 +434,6 @@ async def test_a_pending_budget_on_an_anchor_applies_when_the_lost_member_return
     assert world._limits("own.bot")[0].amount == 20
 
 
-@pytest.mark.extended
 async def test_what_a_key_under_an_anchor_cannot_lower_is_listed(world):
     await run(world, *REPLACEMENT, "back_up_ledger", *REPLACEMENT, "back_up_ledger")
     await run(world, ("set_budget", "own.bot", 30), ("set_limit", UNMANAGED, 40))
@@ -479,14 +446,12 @@ async def test_what_a_key_under_an_anchor_cannot_lower_is_listed(world):
     }
 
 
-@pytest.mark.extended
 async def test_a_killed_change_does_not_hide_a_revoked_spend_key(world):
     await run(world, ("revoke", "own.bot"), "restore_database")
     await world.attempt("set_budget", "own.bot", 39, kill_after=5)
     await repair(world)
 
 
-@pytest.mark.extended
 async def test_a_rotation_directly_after_a_recovery_keeps_the_members(world):
     await run(world, "rotate_custody", "restore_database", "recover", "rotate_custody")
     await repair(world)

@@ -20,7 +20,7 @@ from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import maintenance, status
 
 __all__ = ["folder", "hub", "quick_tests"]
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("quick_tests")]
+pytestmark = [pytest.mark.usefixtures("quick_tests"), pytest.mark.extended]
 
 
 async def test_causes_inside_the_gateway(place, monkeypatch):

@@ -45,7 +45,7 @@ async def test_a_route_can_forward_the_trace_context(place, hub, is_on, flags, s
     assert reply.headers["x-request-id"] == reply.json["tallystick"]["hold"]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub):
     a, b = hub.labs.values()
     async with Gateway(settings(place)) as gateway:
@@ -152,7 +152,7 @@ async def test_fallback_stops_after_three_attempts(place, hub):
     assert (await hub.earned(), place.held) == ({}, 0)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_the_upstreams_error_is_reported_if_no_other_can_be_paid(place, hub):
     a, b = hub.labs.values()
     a.model.status = 503
@@ -206,7 +206,7 @@ async def test_a_route_can_choose_by_priority_or_latency(place, hub, order, expe
     assert served_by(replies[-1]) == expected
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_request_can_name_providers_a_region_and_a_ceiling(place, hub):
     async with Gateway(settings(place)) as gateway:
         for wish in (
@@ -236,7 +236,7 @@ async def test_a_request_can_name_providers_a_region_and_a_ceiling(place, hub):
     assert not any("provider" in each.body for each in hub.labs["lab-b"].model.asked)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_key_is_never_served_outside_its_region(place, hub):
     api_key, _ = await hub.customer("bob", regions=["us"])
     a, b = hub.labs.values()
@@ -362,7 +362,7 @@ async def test_streams_finish_and_new_calls_get_503_without_the_database(place, 
     assert await hub.earned() == {"lab-a": a.cost()}
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_long_price_list_is_sold_by_a_card_at_the_same_prices(place, monkeypatch):
     monkeypatch.setattr(limits, "QUOTE_LINES", 2)
     models = [f"m-{number}" for number in range(66)]
@@ -397,7 +397,7 @@ async def test_silence_after_the_headers_of_a_non_streaming_response_falls_back(
     assert (place.earned, [*await hub.earned()]) == (0, ["lab-a"])
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("breaks_after", [0, None])
 async def test_a_provider_that_captures_a_hold_itself_is_removed(
     place, hub, monkeypatch, breaks_after
@@ -418,7 +418,7 @@ async def test_a_provider_that_captures_a_hold_itself_is_removed(
         assert served_by(await place.chat(gateway)) == "lab-b"
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_inflated_submeter_price_loses_routing_and_hold_growth_is_capped(place, hub):
     prices = {"input": "1", "output": "1", "reasoning": "900000"}
     await hub.join("bait", (0, 0), {"prices": prices})
@@ -431,7 +431,7 @@ async def test_inflated_submeter_price_loses_routing_and_hold_growth_is_capped(p
     assert (await hub.earned())["lab-a"] == limits.MAX_HOLD_FACTOR * first
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_frozen_provider_gets_no_holds(place, hub):
     a = hub.labs["lab-a"]
     await hub.client.accounts.freeze(a.file.account_id, signer=a.owner)

@@ -61,7 +61,7 @@ async def browser(url):
         yield send
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_requests_and_responses_are_forwarded_unchanged(place, monkeypatch):
     long = place.directory / ("x" * 110)
     long.mkdir()
@@ -92,7 +92,7 @@ async def test_requests_and_responses_are_forwarded_unchanged(place, monkeypatch
     assert not folder.exists()
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_download_occupies_a_console_slot_until_the_client_disconnects(place, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CONSOLE_REQUESTS", 1)
     monkeypatch.setattr(console_proxy, "BODY_TIMEOUT_S", 0.5)
@@ -122,7 +122,7 @@ async def test_download_occupies_a_console_slot_until_the_client_disconnects(pla
             await eventually(is_free)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_workers_share_one_console_which_is_restarted(place, monkeypatch):
     monkeypatch.setattr(limits, "CONSOLE_RESTART_S", 0.2)
     parent = Supervisor(place.settings(console={}), 2, releases_strangers=False)
@@ -149,7 +149,7 @@ async def test_workers_share_one_console_which_is_restarted(place, monkeypatch):
     assert status.read_workers(database) == []
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_missing_package_or_secret_prevents_the_start(place, monkeypatch):
     link = {"id": "plink_1", "url": "https://pay.example/1", "label": "1"}
     stripe = {"currency": "usd", "links": [link], "secret_variable": "ABSENT_SECRET"}
@@ -181,7 +181,7 @@ def test_an_ipv6_network_counts_as_one_client():
     assert (first, len({first, *others})) == (second, 5)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_offers_health_and_attempts_are_published(place):
     keys, account = ApiKeys(place.directory), place.market.payee_account.hex()
     database = keys.database
@@ -203,7 +203,7 @@ async def test_offers_health_and_attempts_are_published(place):
     assert status.read_offers(database) == [offer]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_published_offers_update_when_providers_change(place, hub):
     database = ApiKeys(place.directory).database
 
@@ -224,7 +224,7 @@ def test_the_latest_uncharged_calls_are_listed_first(tmp_path):
     assert [each.time for each in uncharged_calls.latest(database, 2)] == [2, 1]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("options", [{}, {"console": {}}])
 async def test_uncharged_call_record_persists_after_shutdown(place, options):
     place.model.tokens, place.model.stops_at = 5, 2
@@ -242,7 +242,7 @@ async def test_uncharged_call_record_persists_after_shutdown(place, options):
     assert lost.reason
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_an_uncharged_call_is_stored_after_a_database_outage_and_a_restart(
     place, monkeypatch
 ):

@@ -22,7 +22,7 @@ from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")

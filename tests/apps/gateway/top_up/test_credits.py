@@ -57,7 +57,7 @@ async def test_concurrent_and_late_repeats_credit_once(shop: Shop):
     assert await shop.top_ups.credits(ann, limit=5) == [again]
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repository_root):
     accounts = {step: await shop.account() for step in STEPS}
     command = sys.executable, "-m", "tests.apps.gateway.top_up.killed", shop.settings.directory
@@ -77,8 +77,8 @@ async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repo
     assert [await shop.balance(x) for x in accounts.values()] == [7, 7, 7]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("step", ["before storing", "before sending"])
-@pytest.mark.thorough
 async def test_process_stalled_past_the_idempotency_window_credits_once(shop: Shop, step):
     ann, stalled, resume = await shop.account(), asyncio.Event(), asyncio.Event()
 
@@ -140,8 +140,8 @@ async def test_an_unreachable_ledger_leaves_a_payment_pending(shop: Shop, monkey
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (1, USD)
 
 
+@pytest.mark.extended
 @on_both
-@pytest.mark.thorough
 async def test_a_payment_to_a_bad_account_fails_and_can_be_assigned_again(shop: Shop):
     ann, closed, top_ups = await shop.account(), await shop.account(), shop.top_ups
     await shop.client.accounts.close(closed, signer=shop.issuer)
@@ -219,7 +219,7 @@ async def test_code_is_redeemed_once_in_any_input_format(shop: Shop, monkeypatch
     assert sum([await shop.balance(x) for x in accounts]) == USD
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeypatch):
     monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 2)
     ann, bob = await shop.account(), await shop.account()
@@ -242,7 +242,7 @@ async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeyp
     assert (await shop.balance(ann), await shop.balance(bob)) == (3 * USD, USD)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, monkeypatch):
     ann, top_ups = await shop.account(), shop.top_ups
     for step, error in (("transferred", CreditConflict), ("signed", CreditPending)):
@@ -273,7 +273,7 @@ async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, 
     assert await shop.balance(ann) == FLOAT + 2 * USD
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_frozen_float_is_not_blamed_on_the_customer(shop: Shop, monkeypatch):
     ann, top_ups, submit = await shop.account(), shop.top_ups, AsyncClient.submit
     own = shop.settings.top_up.account
@@ -293,7 +293,7 @@ async def test_a_frozen_float_is_not_blamed_on_the_customer(shop: Shop, monkeypa
     assert (await top_ups.retry_pending(), await shop.balance(ann)) == (1, USD)
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 async def test_a_new_key_or_float_credits_nothing_twice(shop: Shop, monkeypatch):
     ann, stolen = await shop.account(), load_signer(shop.settings.directory / "float.key", None)
     await shop.top_ups.credit("bank", "1", ann, USD)

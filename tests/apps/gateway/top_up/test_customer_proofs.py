@@ -19,7 +19,7 @@ from tallystick_gateway.customers.rules import NewMember
 from tallystick_ledger.proofs.checkpoints import signed_at_s
 from tallystick_ledger.proofs.receipts import SignedReceipt
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from tallystick_gateway.errors import CreditCancelled, CreditHeld, FloatExhauste
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import backlog
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 @on_both

@@ -293,7 +293,7 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
     assert await shop.balance(ann) == 13_500_000_000
 
 
-@pytest.mark.thorough
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["postgresql"])
 @pytest.mark.timeout(600)
 async def test_event_redelivered_to_two_replicas_under_kills_credits_once(

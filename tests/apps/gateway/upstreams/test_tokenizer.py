@@ -97,6 +97,7 @@ async def test_requests_without_messages_are_counted_too(folder: Path) -> None:
         assert least <= size - limits.TEMPLATE_TEXT_TOKENS < 9 * least
 
 
+@pytest.mark.extended
 async def test_tokenizer_loads_by_hugging_face_name(tmp_path: Path) -> None:
     """The tokenizer comes from huggingface.co and has the usual chat template tokens."""
     name = "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -142,6 +143,7 @@ async def test_unloadable_tokenizer_prevents_startup(
         await Gateway(settings).__aenter__()
 
 
+@pytest.mark.extended
 def test_the_download_library_sends_no_telemetry(folder: Path) -> None:
     program = (
         "from pathlib import Path\n"

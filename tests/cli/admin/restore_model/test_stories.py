@@ -8,7 +8,7 @@ from tests.cli.admin.restore_model.paper_world import PaperWorld
 from tests.cli.admin.restore_model.real_world import RealWorld
 from tests.cli.admin.restore_model.story import Story
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.extended
 
 SITUATIONS = {"join", "abandoned join", "removal", "absent", "attesting", "other end"}
 SITUATIONS |= {"replaced", "late signer", "loss"}
@@ -30,7 +30,6 @@ def test_the_promised_parties_restore_twice(seed_count):
     assert seen.keys() == SITUATIONS
 
 
-@pytest.mark.extended
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", [1, 2, 3])
