@@ -202,6 +202,23 @@ def _block(builder: RequestBuilder, value: object, path: str) -> object:
     return (_TOOL_CHANGE if is_change else _BLOCK)(builder, value, path)
 
 
+_MESSAGE: Final = request_allowlist.message(
+    {
+        "role": label,
+        "clear_at": option,
+        "output_config": _OUTPUT_CONFIG,
+        "content": request_allowlist.text_or(request_allowlist.array(_block)),
+    }
+)
+
+
+def _message(builder: RequestBuilder, value: object, path: str) -> object:
+    """Drops a message whose blocks were all dropped, unless it also changes a setting."""
+    message = as_object(_MESSAGE(builder, value, path))
+    is_emptied = as_object(value).get("content") and not message["content"]
+    return request_allowlist.DROP if is_emptied and not message.get("output_config") else message
+
+
 def _context_edit(builder: RequestBuilder, value: object, path: str) -> object:
     """Keeps context edits that clear content and drops the others, because compaction runs the
     model again at a cost that the hold does not cover.
@@ -218,16 +235,7 @@ class Messages(Api):
     rules: ClassVar[Schema] = {
         **SAMPLING,
         **request_allowlist.options("cache_control metadata output_format stop_sequences"),
-        "messages": request_allowlist.conversation(
-            request_allowlist.message(
-                {
-                    "role": label,
-                    "clear_at": option,
-                    "output_config": _OUTPUT_CONFIG,
-                    "content": request_allowlist.text_or(request_allowlist.array(_block)),
-                }
-            )
-        ),
+        "messages": request_allowlist.conversation(_message),
         "system": _TEXT_BLOCKS,
         "tools": request_allowlist.array(_tool),
         "thinking": nested(request_allowlist.options("type block_binding budget_tokens display")),
@@ -259,6 +267,12 @@ class Messages(Api):
         request = super().parse(given | {"max_tokens": 1}, routes)
         request.cap = request.fields["max_tokens"] = 0
         return request
+
+    def complete(self, request: Request, given: Json) -> None:
+        super().complete(request, given)
+        if not request.fields["messages"]:
+            remedy = "All blocks belong to server-side or unknown tools. Send text too."
+            raise request_allowlist.unsupported_content("messages", remedy)
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
         """Returns the request body for the model server, keeping the thinking budget below the

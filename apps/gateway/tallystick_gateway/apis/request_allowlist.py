@@ -27,10 +27,11 @@ _PDF: Final = re.compile(r"data:application/pdf;base64,|(?!/)[A-Za-z0-9+/=\r\n]+
 _REFERENCES: Final = frozenset(
     """
     audio_url connector_id container container_id file_data file_id file_ids file_url image_url
-    server_url vector_store_ids video_url
+    server_url tools vector_store_ids video_url
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
 _MEDIA_SOURCES: Final = ("base64", "file", "url")
+_TOOL_WRAPPERS: Final = ("add", "replace", "remove", "definition", "reference")
 _SHORT_OPTION_BYTES: Final = 128
 _SHOWN_CHARACTERS: Final = 64
 
@@ -269,17 +270,28 @@ class Admission:
         return is_listed and can_admit(kind) and value.get("execution") in (None, "client")
 
     def rebuild(self, builder: RequestBuilder, value: Json, path: str) -> Json:
-        has_tools = type(value.get("tools")) is list
-        rest = {name: each for name, each in value.items() if name != "tools" or not has_tools}
+        rest = {name: each for name, each in value.items() if name != "tools"}
         _refuse_references(rest, path)
         extra(builder, rest, path)
-        if not has_tools:
+        if "tools" not in value:
             return rest
-        return rest | {"tools": array(self.tool)(builder, value["tools"], f"{path}.tools")}
+        rule = array(self.tool) if type(value["tools"]) is list else self._wrapped_tools
+        return rest | builder.rebuild({"tools": value["tools"]}, {"tools": rule}, path)
+
+    def _wrapped_tools(self, builder: RequestBuilder, value: object, path: str) -> object:
+        """Keeps only the allowed tools of a structure such as `{"add": [{"definition": ...}]}`."""
+        if type(value) is list:
+            return array(self._wrapped_tools)(builder, value, path) or DROP
+        if type(value) is not dict or not value:
+            return builder.drop(path)
+        if "type" in value or "name" in value:
+            return self.tool(builder, value, path)
+        schema = dict.fromkeys(_TOOL_WRAPPERS, self._wrapped_tools)
+        return builder.rebuild(value, schema, path) or DROP
 
 
 def _refuse_references(value: object, path: str) -> None:
-    """Refuses files, and a server's tools and state, at any depth of an admitted object."""
+    """Refuses files, unchecked tools and a server's state at any depth of an admitted object."""
     if type(value) is list:
         for each in value:
             _refuse_references(each, path)
@@ -290,6 +302,7 @@ def _refuse_references(value: object, path: str) -> None:
         if (
             is_refused_type
             or (name in _REFERENCES and each)
+            or (name == "tool" and "type" in as_object(each))
             or (name, each) == ("execution", "server")
         ):
             what = str(each)[:_SHOWN_CHARACTERS] if is_refused_type else name

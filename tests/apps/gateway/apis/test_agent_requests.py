@@ -122,7 +122,7 @@ def test_a_servers_tool_gets_through_nowhere(tool):
         items({"type": "configuration_update", "tools": {"replace": [{"definition": tool}]}}),
         items({"type": "configuration_update", "tools": {"add": [{"reference": {"type": "mcp"}}]}}),
         items({"type": "box", "tools": tools}),
-        blocks(addition(tool)),
+        blocks(addition(tool), {"type": "text", "text": "Hi"}),
     ):
         request = parse(api, fields, **given)
         assert f'"{tool["type"]}"' not in json.dumps(request.fields)
@@ -137,6 +137,8 @@ def test_a_servers_tool_gets_through_nowhere(tool):
         {"type": "program"},
         {"type": "document_library"},
         *({"type": "box", "config": {"tools": [each]}} for each in HOSTED),
+        {"type": "box", "config": {"tools": [NEW]}},
+        {"type": "box", "tool": {"type": "tool_definition", "definition": NEW}},
         *({"type": "box", "source": {"type": x}} for x in ("url", "base64", "item_reference")),
         {"type": "hologram", "parts": [{"file_id": "a"}]},
     ],
@@ -193,3 +195,21 @@ def test_a_compaction_is_delivered_only_once_it_is_paid():
         assert reader.read_event(json.dumps(event).encode()) == b""
     assert reader.end_stream(charge).count(LONG.encode()) == 2
     assert LONG.encode() not in reader.response_body(charge, paid_share=0.5)
+
+
+@pytest.mark.parametrize(
+    "tools", [{"add": [{"definition": NEW}]}, NEW, {"hologram": {}}, {"add": ["hologram"]}]
+)
+def test_an_admitted_item_does_not_admit_its_tools(tools):
+    request = parse("responses", ["input[].box"], input=[{"type": "box", "tools": tools}])
+    assert request.fields["input"] == [{"type": "box"}]
+    assert request.prompt.dropped
+
+
+def test_a_message_is_dropped_with_its_last_block():
+    emptied = {"role": "system", "content": [addition(NEW)]}
+    assert parse("messages", messages=[*HELLO, emptied]).fields["messages"] == HELLO
+    effort = emptied | {"output_config": {"effort": "low"}}
+    assert "output_config" in parse("messages", messages=[*HELLO, effort]).fields["messages"][-1]
+    with pytest.raises(ApiError, match="Send text"):
+        parse("messages", messages=[emptied])

@@ -105,6 +105,8 @@ def test_no_field_of_an_sdk_is_dropped_or_refused_without_a_reason(path):
     for given in requests:
         if "tools" in api.rules:  # or a request with only server-side tools is refused
             given.setdefault("tool_choice", "none")
+        if path == "messages":  # or a request with only server-side blocks is refused
+            given[field] = [*base[field], *given[field]]
         try:
             dropped |= api.parse(given, {"m": route}).prompt.dropped.keys()
         except ApiError as error:
