@@ -133,9 +133,14 @@ class BoundedTracker(UsageTracker):
                     self.reasoning_bytes += utf8_size(value)
 
     def add_usage(
-        self, usage: Json, choice: int | None = None, *, excludes_cache: bool = False
+        self,
+        usage: Json,
+        choice: int | None = None,
+        *,
+        excludes_cache: bool = False,
+        prompt_only: bool = False,
     ) -> None:
-        super().add_usage(usage, choice, excludes_cache=excludes_cache)
+        super().add_usage(usage, choice, excludes_cache=excludes_cache, prompt_only=prompt_only)
         self._is_reasoning_reported = Meter.REASONING in super().output(None)
         if self.prompt is not None:
             prompt = lowered(self._fold(self.prompt), Group.INPUT_TOKENS, self._prompt_limit)

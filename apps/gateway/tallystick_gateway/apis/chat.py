@@ -382,9 +382,8 @@ class ChatReader(ResponseParser):
 
     def _add_prompt_usage(self, usage: Json) -> None:
         """Keeps a cache hit that is reported with output that the client does not get."""
-        if self._request.prompts == 1:
-            of_output = "completion", "output", "reasoning", "total"
-            self._add_usage({x: usage[x] for x in usage if not x.startswith(of_output)}, None)
+        if usage and self._request.prompts == 1:
+            self._tracker.add_usage(usage, prompt_only=True)
 
     def _text_of(self, choice: Json, index: int) -> str:
         delta = choice.get("delta")

@@ -151,7 +151,12 @@ class UsageTracker:
             self._finished.append(choice)
 
     def add_usage(
-        self, usage: Json, choice: int | None = None, *, excludes_cache: bool = False
+        self,
+        usage: Json,
+        choice: int | None = None,
+        *,
+        excludes_cache: bool = False,
+        prompt_only: bool = False,
     ) -> None:
         """Records a `usage` object from the model server. If its chunk had exactly one choice,
         `choice` identifies that choice.
@@ -159,7 +164,7 @@ class UsageTracker:
         self.usages += 1
         report = read_usage(usage, excludes_cache=excludes_cache)
         self.unknown_fields.update(report.unknown_fields)
-        prompt, output = report.prompt, report.output
+        prompt, output = report.prompt, None if prompt_only else report.output
         if prompt is not None and not 0 < sum(prompt.values()) <= self.max_prompt_tokens:
             prompt = None
         if output is not None and sum(output.values()) > self._max_output:

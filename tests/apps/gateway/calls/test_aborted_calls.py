@@ -83,3 +83,16 @@ async def test_another_servers_answer_without_a_stop_reason_is_served(place):
     place.model.raw = json.dumps(body | USAGE).encode()
     async with Gateway(place.settings()) as gateway:
         assert (await call(place, gateway, "messages", is_stream=False)).status == 200
+
+
+async def test_an_abort_keeps_a_cache_hit_that_only_the_total_includes(place):
+    usage = {"prompt_tokens": 100, "completion_tokens": 5, "total_tokens": 50_105}
+    usage["prompt_tokens_details"] = {"cached_tokens": 50_000}
+    events = (
+        {"choices": [{"delta": {"content": "Half"}}]},
+        {"choices": [{"finish_reason": "abort"}], "usage": usage},
+    )
+    place.model.raw = "".join(f"data: {json.dumps(x)}\n\n" for x in events).encode()
+    async with Gateway(place.settings()) as gateway:
+        await call(place, gateway, "chat/completions", is_stream=True)
+    assert [each[:2] for each in place.charged] == [(50_100, 1)]
