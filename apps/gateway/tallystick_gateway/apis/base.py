@@ -520,6 +520,11 @@ class ResponseParser(ABC):
             UpstreamError: The response is an error, or is malformed.
         """
 
+    @property
+    def ends_with_output(self) -> bool:
+        """Whether `end_stream` has output that was never checked against the hold."""
+        return False
+
     def end_stream(self, _: ChargeReport, /) -> bytes:
         """Returns the closing events to send after a stream has completed normally."""
         return b""

@@ -176,6 +176,11 @@ class ResponseReader(ResponseParser):
         )
         return b""
 
+    @property
+    def ends_with_output(self) -> bool:
+        items = objects_in(self._body.get("output"))
+        return bool(self._compaction_events) or any(map(_is_compaction, items))
+
     def end_stream(self, summary: ChargeReport) -> bytes:
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
         response = {**self._body, "model": self._request.model, **own}

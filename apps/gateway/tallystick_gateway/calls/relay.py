@@ -479,7 +479,9 @@ class Relay:
                 responder.headers["payment-response"] = self._caller.payment.settlement(
                     charge.amount
                 )
-        if self._client is _ClientState.CUT_OFF:
+        share = 1.0 if error or used is None else self._call.paid_share(used, charge)
+        is_end_unpaid = share < 1 and self._request.is_stream and reader.ends_with_output
+        if self._client is _ClientState.CUT_OFF or is_end_unpaid:
             message = (
                 "The response was cut off because its cost exceeded your balance, spending limit "
                 "or payment."
@@ -489,7 +491,6 @@ class Relay:
         elif error is None and self._request.is_stream:
             await self._write(reader.end_stream(summary), is_last=True)
         elif error is None:
-            share = 1.0 if used is None else self._call.paid_share(used, charge)
             await responder.json(200, reader.response_body(summary, share))
         elif responder.has_started or (reader.failed_in_stream and self._request.is_stream):
             self._context.metrics.stream_errors.labels(self._request.model).inc()

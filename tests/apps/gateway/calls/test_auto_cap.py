@@ -1,6 +1,7 @@
 """`default_output = "auto"` fits the cap that the gateway adds to the customer's funds."""
 
 import asyncio
+import json
 import re
 
 import pytest
@@ -186,3 +187,30 @@ async def test_a_failed_read_gives_the_lowest_cap_only_for_a_moment(place, monke
             assert await cap_of(place, gateway) == 4_096
         place.pass_time(2)
         assert await cap_of(place, gateway) == 32_768
+
+
+@pytest.mark.parametrize("place_of_item", ["own event", "last event"])
+async def test_a_streamed_compaction_is_withheld_unless_fully_paid(place, place_of_item):
+    item = {"type": "compaction", "encrypted_content": "sealed"}
+    response = {"usage": {"input_tokens": 4, "output_tokens": 9_000}}
+    events = [{"type": "response.completed", "response": response}]
+    if place_of_item == "own event":
+        events.insert(0, {"type": "response.output_item.done", "item": item})
+    else:
+        response["output"] = [item]
+    place.model.raw = "".join(f"data: {json.dumps(x)}\n\n" for x in events).encode()
+    await set_balance(place, 15_000 * OUTPUT)
+    body = {"input": "Hello!", "stream": True}
+    async with Gateway(place.settings(AUTO)) as gateway:
+        paid, unpaid = [await place.post(gateway, "responses", body) for _ in range(2)]
+    assert ("sealed" in paid.text, "sealed" in unpaid.text) == (True, False)
+    assert unpaid.events[-1]["code"] == "insufficient_funds"
+
+
+def test_the_least_recently_used_allowance_is_evicted(monkeypatch):
+    monkeypatch.setattr(limits, "MAX_CACHE_ENTRIES", 2)
+    cache, signer = allowances.Allowances(None, None), Signer(SigningKey(b"\x77" * 32), bytes(16))
+    busy, idle, new = (Payer(bytes([x]) * 16, signer.principal, signer) for x in range(3))
+    of_busy, of_idle, *_ = [cache.of(each, None) for each in (busy, idle, busy, new)]
+    assert cache.of(busy, None) is of_busy
+    assert cache.of(idle, None) is not of_idle
