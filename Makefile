@@ -185,10 +185,11 @@ test: build
 test-ci:
 	@.ci/run --no-install
 
-.PHONY: test-all test-extended
+.PHONY: test-all
 test-all:
 	@"$(PYTHON)" .ci/parts.py $(PARTS)
 
+.PHONY: test-extended
 test-extended: test-all
 
 # Imports the tests of all tiers and suites, and runs none.
