@@ -23,6 +23,8 @@ from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.state_rows import AccountRow, HoldStatus
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def shop() -> Iterator[tuple[Market, Client]]:

@@ -20,6 +20,8 @@ from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import NameKind, Price, Transfer
 from tallystick_proto.transport.wire import SubmitResponse
 
+pytestmark = pytest.mark.thorough
+
 HOUR_NS = 3_600_000_000_000
 
 
@@ -28,7 +30,6 @@ def run_ahead(market: Market) -> None:
     state.min_timestamp_ns = type(state.min_timestamp_ns)(market.cluster.clock() + HOUR_NS)
 
 
-@pytest.mark.thorough
 async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> None:
     """The SDK rebuilds the envelope, whichever call comes first."""
     run_ahead(market)

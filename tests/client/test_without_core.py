@@ -76,7 +76,7 @@ def pass_without_core(*files: Path) -> None:
         "-p",
         "no:cacheprovider",
         "-m",
-        "not (cluster or thorough or extended or install or faults)",
+        "not (cluster or extended or install or faults)",
     ]
     own = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST")}
     ran = subprocess.run(

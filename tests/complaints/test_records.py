@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from tests.client.statements.histories import random_ledger
 from tests.differential.book import SECOND_NS, Book, Person
 from tests.differential.builders import raw
@@ -136,6 +137,7 @@ def _settle(book: Book, payer: Person, payee: Person, count: int) -> None:
         book.now_ns += SECOND_NS
 
 
+@pytest.mark.thorough
 def test_c15_reports_read_the_log_incrementally() -> None:
     # Naive: the state is the log, and every daily report sums all of it again.
     log: list[int] = []

@@ -98,6 +98,7 @@ def test_leader_counts_toward_quorum_only_after_persisting() -> None:
     assert cluster.payloads(1) == [b"payload"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("size", [10, MIB])
 def test_follower_behind_entry_cache_catches_up_from_disk(size: int) -> None:
     cluster = Cluster()

@@ -20,6 +20,8 @@ from tallystick_ledger.results import Effect
 from tallystick_ledger.state_rows import PairRow, Table
 from tallystick_ledger.time_zones import zone_id
 
+pytestmark = pytest.mark.thorough
+
 PAGE: Final = (Path(__file__).resolve().parents[2] / "docs/internals/semantics.md").read_text(
     "utf-8"
 )

@@ -30,6 +30,8 @@ from tallystick_node.process_setup import (
     restart_with_environment,
 )
 
+pytestmark = pytest.mark.thorough
+
 MINIMAL = """
 raft_id = 2
 listen_client = "127.0.0.1:7002"

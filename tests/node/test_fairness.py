@@ -24,6 +24,8 @@ from tallystick_node.limits import (
     STRIKES_FORGOTTEN_S,
 )
 
+pytestmark = pytest.mark.thorough
+
 QUANTUM = 100
 ROOM = 1 << 40
 

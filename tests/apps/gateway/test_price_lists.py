@@ -12,6 +12,8 @@ from tallystick_gateway import Gateway, demo_model
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.price_lists import read_prices
 
+pytestmark = pytest.mark.thorough
+
 
 def test_a_price_list_prices_routes(tmp_path: Path) -> None:
     path = tmp_path / "prices.toml"
@@ -59,7 +61,6 @@ def test_prices_unsupported_by_routes_are_rejected(tmp_path: Path, text: str, re
         read_prices(tmp_path / "prices", "USD")
 
 
-@pytest.mark.thorough
 async def test_demo_model_counts_words_and_respects_the_token_cap(place: Place) -> None:
     (address,) = free_addresses(1)
     route = {"upstream": f"http://{address}/v1", "running_usage": True}

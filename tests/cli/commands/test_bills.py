@@ -61,6 +61,7 @@ def test_payer_and_payee_see_the_usage_of_a_charge(run: Run, charged: str) -> No
         assert [f"for {TOLD}" in line for line in lines if "CAPTURE" in line].count(True) == 1
 
 
+@pytest.mark.thorough
 def test_reprice_corrects_a_charge_by_usage(run: Run, charged: str) -> None:
     again = run("reprice", charged, "--usage", "input=2,output=38", "-k", "bob")
     assert again.exit_code == 0, again.err

@@ -257,6 +257,7 @@ def _available(run: Run, account: str, owner: str) -> int:
     return int(run("account", "show", account, "-k", owner, "--json").json["available"])
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_limit_commands_set_and_list_limits_with_time_zones(run: Run, tmp_path: Path) -> None:
     assert run("key", "new", str(tmp_path / "agent.key")).exit_code == 0

@@ -5,6 +5,8 @@ import typer
 
 from tallystick_cli.command_table import _only
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.mark.parametrize("declared", ["nowhere", "in the constructor", "by the decorator"])
 def test_a_group_runs_its_callback_and_its_only_subcommand(declared):

@@ -8,10 +8,11 @@ from tests.cli.commands.command_line import Run, cluster, market, run
 
 from tallystick_cli.commands import grant as commands
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_grant_commands_create_use_and_end_a_grant(run: Run) -> None:
     listed = run("list", "make", "alice", "bob", "-k", "alice", "--json").json["list"]

@@ -11,6 +11,8 @@ from tallystick_ledger import limits
 from tallystick_ledger.ids import CardId, NameId, UnitId
 from tallystick_ledger.records import NameKind, Price
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 

@@ -7,6 +7,8 @@ from tests.cli.commands.command_line import Run, cluster, market, run
 
 from tallystick import ConnectionFailed
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]
 
 
@@ -49,7 +51,6 @@ def test_netting_commands_close_and_settle_a_window(run: Run) -> None:
     assert (shown["windows"][0]["gross"], shown["open_window"]) == ("40000000000", 2)
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_insolvent_member_can_be_marked_as_failed(run: Run) -> None:
     _join(run)
@@ -63,13 +64,11 @@ def test_insolvent_member_can_be_marked_as_failed(run: Run) -> None:
     assert "window 1    settled, gross 0.00 IOU" in shown
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_netting_show_fails_for_a_non_deferred_unit(run: Run) -> None:
     assert run("netting", "show", "USD", "-k", "alice").exit_code == 1
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_a_solvent_members_postponed_debt_is_named_and_can_be_settled(run: Run) -> None:
     _join(run)
@@ -100,7 +99,6 @@ def test_a_solvent_members_postponed_debt_is_named_and_can_be_settled(run: Run) 
     assert "70.00 USD moved" in run("netting", "settle", "IOU", "-k", "alice").out
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_closing_names_a_disputed_debt(run: Run) -> None:
     _join(run)
@@ -110,7 +108,6 @@ def test_closing_names_a_disputed_debt(run: Run) -> None:
     assert (debt["amount"], debt["reason"]) == ("4000000000", "the debtor disputes it")
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("market")
 def test_a_failed_read_for_the_report_does_not_stop_the_command(run: Run, monkeypatch) -> None:
     _join(run)

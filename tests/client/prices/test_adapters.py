@@ -371,6 +371,7 @@ KEYS = sorted({key for _, body, _ in READ for part in body.values() if isinstanc
                for key in part} | MORE_KEYS)  # fmt: skip
 
 
+@pytest.mark.thorough
 @given(st.dictionaries(st.sampled_from(KEYS), json_values, max_size=6), st.booleans())
 def test_arbitrary_body_is_parsed_or_raises_a_typed_error(usage: Body, nulls: bool) -> None:
     for root in ("usage", "usageMetadata"):

@@ -356,6 +356,7 @@ def test_invalid_match_rule_is_reported() -> None:
 # --- finding and comparing
 
 
+@pytest.mark.thorough
 def test_models_are_found_by_catalog_match_rules(genai: PriceCatalog) -> None:
     assert genai.find("openai", "GPT-5.2-20251211") == genai.find("openai", "gpt-5.2-2025-12-11")
     fallback = genai.find("azure", "gpt-5-mini-2025-08-07")

@@ -15,6 +15,8 @@ from tallystick.prices import (
     parse_usage,
 )
 
+pytestmark = pytest.mark.thorough
+
 # Each seller's name in genai-prices and in LiteLLM.
 SELLERS = (
     ("openai", "openai"),
@@ -53,7 +55,6 @@ def alike(genai: PriceCatalog, litellm: PriceCatalog, at_ns: int) -> set[tuple[s
     return found
 
 
-@pytest.mark.thorough
 def test_prices_equal_in_both_catalogs_stay_equal_at_later_dates(
     genai: PriceCatalog, litellm: PriceCatalog
 ) -> None:

@@ -35,6 +35,7 @@ def test_window_covers_the_expected_minutes(window: Window) -> None:
     assert minutes(window.week_set()) == wanted
 
 
+@pytest.mark.thorough
 @given(week_sets, week_sets)
 def test_week_set_operations_match_python_sets(one: WeekSet, two: WeekSet) -> None:
     assert minutes(one | two) == minutes(one) | minutes(two)
@@ -43,6 +44,7 @@ def test_week_set_operations_match_python_sets(one: WeekSet, two: WeekSet) -> No
     assert bool(one) == bool(minutes(one))
 
 
+@pytest.mark.thorough
 @given(week_sets)
 def test_week_set_splits_into_disjoint_windows(week: WeekSet) -> None:
     made = week.windows()

@@ -10,6 +10,8 @@ from tests.cli.commands.command_line import ACME, Run, cluster, market, run
 from tallystick import Client, errors
 from tallystick.prices import open_book
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]  # fixtures
 
 

@@ -37,6 +37,8 @@ from tallystick.statements.reports import Check, Dimension, EntryKind, Group, Se
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import in_zone, parse_instant, parse_zone, start_of
 
+pytestmark = pytest.mark.thorough
+
 ZONES = ("UTC", "Asia/Shanghai", "Asia/Kathmandu", "America/New_York")
 NOON = parse_instant("2026-11-10T12:00")
 SALES = Selection([SHOP])
@@ -56,7 +58,6 @@ def from_postings(projection, account, from_ns, to_ns, zone):
     return sums_of(Exported(account, OWNER, "", 0, *rows, None, other), zone)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sums_equal_statements_and_invoices_from_postings(seed):
     made, zone = random_ledger(seed, BLOCKS), parse_zone("Asia/Kathmandu")
@@ -210,7 +211,6 @@ def test_the_largest_net_amount_is_ranked_first(by):
             reports.largest(projection, SALES, Dimension.DAY, 1)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "wanted",
     [

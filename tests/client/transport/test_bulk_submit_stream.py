@@ -14,6 +14,8 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_proto.transport.wire import SubmitResponse
 
+pytestmark = pytest.mark.thorough
+
 
 def message(market: Market, *amounts: int, valid_for_s: float = 60) -> bytes:
     parts = []
@@ -65,7 +67,6 @@ async def test_send_blocks_when_the_stream_window_is_full(market: Market) -> Non
     assert await balance(market) == limits.STREAM_WINDOW + 1
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "manner",
     [

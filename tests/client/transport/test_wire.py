@@ -7,6 +7,8 @@ from hypothesis import strategies as st
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
+pytestmark = pytest.mark.thorough
+
 hints = st.builds(
     wire.LeaderHint, st.integers(0, 2**64 - 1), st.text(st.characters(codec="utf-8"), max_size=40)
 )

@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 from tallystick_ledger.errors import FieldError, ProofError
 from tallystick_ledger.proofs import merkle, merkle_tiles
 
+pytestmark = pytest.mark.thorough
+
 COUNT: Final = 70_000  # three levels
 HASHES: Final = [hashlib.sha256(b"%d" % index).digest() for index in range(COUNT)]
 
@@ -50,7 +52,6 @@ def test_empty_tree_has_empty_root_and_no_proofs() -> None:
         merkle_tiles.consistency_proof(read, 0, 5)
 
 
-@pytest.mark.thorough
 @given(st.data())
 def test_tile_inclusion_proof_matches_full_tree(data: st.DataObject) -> None:
     size = data.draw(st.integers(1, 1_100))

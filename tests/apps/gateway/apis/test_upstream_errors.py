@@ -28,6 +28,7 @@ def error(message="No.", **more):
     return {"error": {"message": message} | more}
 
 
+@pytest.mark.thorough
 async def test_upstream_errors_keep_their_meaning_and_leak_nothing(place, monkeypatch, caplog):
     monkeypatch.setenv("MODEL_KEY", SECRET)
     model = place.model

@@ -45,6 +45,7 @@ async def test_the_first_call_gets_a_cap_within_the_bounds(place, tokens, route,
         assert await cap_of(place, gateway) == cap
 
 
+@pytest.mark.thorough
 async def test_the_cap_follows_the_funds_without_a_read_for_each_call(place, monkeypatch):
     reads, read = [], allowances.read_allowance
     monkeypatch.setattr(allowances, "read_allowance", lambda *x: reads.append(x) or read(*x))
@@ -103,6 +104,7 @@ async def test_six_calls_with_long_prompts_run_at_once(place):
         assert await cap_of(place, gateway) > 18_900
 
 
+@pytest.mark.thorough
 async def test_a_402_names_what_the_user_of_an_agent_can_change(place):
     await set_balance(place, 1_000 * OUTPUT)
     async with Gateway(place.settings(AUTO)) as gateway:
@@ -159,6 +161,7 @@ async def overlapping_caps(place, payers):
     return [each.body["max_tokens"] for each in place.model.asked]
 
 
+@pytest.mark.thorough
 async def test_the_holds_of_an_accounts_other_keys_count(place):
     market, key = place.market, SigningKey(b"\x77" * 32)
     await set_balance(place, 16_000 * PER_TOKEN)
@@ -168,6 +171,7 @@ async def test_the_holds_of_an_accounts_other_keys_count(place):
     assert await overlapping_caps(place, payers) == pytest.approx([16_000, 14_000, 12_250], abs=99)
 
 
+@pytest.mark.thorough
 async def test_under_a_mandate_the_cap_falls_before_a_call_waits(place, monkeypatch):
     monkeypatch.setattr(limits, "WAIT_FOR_HOLDS_S", 3_600)
     market = place.market
@@ -179,6 +183,7 @@ async def test_under_a_mandate_the_cap_falls_before_a_call_waits(place, monkeypa
     assert await overlapping_caps(place, [payer] * 3) == [32_768, 4_096, 4_096]
 
 
+@pytest.mark.thorough
 async def test_a_failed_read_gives_the_lowest_cap_only_for_a_moment(place, monkeypatch):
     await set_balance(place, 99_000 * PER_TOKEN)
     async with Gateway(place.settings(AUTO)) as gateway:

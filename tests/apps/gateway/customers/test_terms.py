@@ -211,6 +211,7 @@ async def test_refused_concurrent_request_sets_no_budget(seller):
     assert (await seller.members(team))[ANN].budget["total"].amount == winner
 
 
+@pytest.mark.thorough
 async def test_lease_of_a_crashed_request_expires(seller, monkeypatch):
     database = seller.service.database
     for now_s, holder, is_free in ((0, "crashed", True), (1, "next", False), (60, "next", True)):

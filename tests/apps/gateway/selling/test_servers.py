@@ -19,6 +19,8 @@ from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.schema import SERVER_KEYS
 from tallystick_gateway.upstreams import discovery
 
+pytestmark = pytest.mark.thorough
+
 OLD, NEW, KEY = "http://127.0.0.1:1/v1", "http://127.0.0.1:2/v1", "vendor-key"
 TOP = 'unit = "USD"  # a comment\naccount = "a"\ncommission = "0"\nprice_key = "k"\n'
 FIELDS = f'upstream = "{OLD}/"', "max_output = 1", 'secret_variable = "VENDOR"'

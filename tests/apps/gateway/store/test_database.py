@@ -23,6 +23,8 @@ from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARI
 from tallystick_gateway.store.maintenance import back_up, restore, rotate_secret
 from tallystick_gateway.store.providers import ProviderFile
 
+pytestmark = pytest.mark.thorough
+
 FILES = {"meter.key": b"private"}
 
 
@@ -85,7 +87,6 @@ def test_a_database_with_its_own_secret_keeps_an_existing_secret_file(tmp_path, 
     assert seed_of(tmp_path, secret) == KEY.seed
 
 
-@pytest.mark.thorough
 def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
     old, new = tmp_path / "old", tmp_path / "new"
     secret = ApiKeys(old).make("ann", PAYER, Restrictions(regions=["eu"]))
@@ -127,7 +128,6 @@ def test_an_invalid_database_is_reported_without_its_password(tmp_path, monkeypa
     assert "hunter2" not in str(caught.value)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("was_adopted", [False, True])
 def test_a_restore_refuses_another_programs_table(tmp_path, was_adopted):
     back_up(Database(tmp_path / "old"), tmp_path / "backup")
