@@ -81,6 +81,11 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     return (yield)
 
 
+def pytest_runtest_logfinish() -> None:
+    """Restores Ctrl-C, whose handler uvloop keeps after a server's command has run in a test."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
 def pytest_collection_finish() -> None:
     """Excludes all existing objects from garbage collection, since they stay alive anyway."""
     gc.collect()

@@ -214,18 +214,14 @@ def _transfer(market: Market) -> Transfer:
     return Transfer(market.payer_account, market.payee_account, 1)
 
 
-def test_ctrl_c_during_an_iteration_stays_a_keyboard_interrupt(request) -> None:
+def test_ctrl_c_during_an_iteration_stays_a_keyboard_interrupt() -> None:
     ended = threading.Event()
-    previous = signal.signal(signal.SIGUSR2, lambda *_: None)
-    request.addfinalizer(lambda: signal.signal(signal.SIGUSR2, previous))
 
     async def items():
         try:
             await asyncio.sleep(0.05)
             signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
-            while True:  # CPython sleeps through a signal that arrives just before it blocks
-                await asyncio.sleep(1)
-                signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR2)
+            await asyncio.Event().wait()
             yield
         finally:
             await asyncio.sleep(0.05)
