@@ -14,6 +14,7 @@ import json
 import resource
 import subprocess
 import sys
+import threading
 import time
 from collections import Counter
 from pathlib import Path
@@ -110,16 +111,20 @@ class Counted:
         return Counted(self._rocks.get_column_family(name), name, self._rows)
 
     def get(self, key: Any) -> Any:
-        self._rows[self._name] += len(key) if isinstance(key, list) else 1
+        self._count(len(key) if isinstance(key, list) else 1)
         return self._rocks.get(key)
 
     def iter(self) -> "Counted":
         return Counted(self._rocks.iter(), self._name, self._rows)
 
     def value(self) -> bytes:
-        self._rows[self._name] += 1
+        self._count(1)
         value: bytes = self._rocks.value()
         return value
+
+    def _count(self, row_count: int) -> None:
+        if threading.current_thread().name != "sealer":  # startup does not wait for that thread
+            self._rows[self._name] += row_count
 
 
 def counting(rows: Counter[str]) -> type[Database]:
