@@ -267,6 +267,8 @@ async def test_quotes_take_over_at_the_cap_on_cards(seller, caplog, free, public
 
 async def test_cards_return_when_there_is_room_again(seller, monkeypatch):
     monkeypatch.setattr(limits, "SPARE_CARDS", MAX_CARDS - 2)
+    shop = seller.place.shop
+    await shop.publish([shop.line("m-small", "input", 10**6)], supersedes=seller.place.card)
     async with seller.run(a=1):
         await seller.wait(60 * 86_400)
         assert await seller.call() == (1, "quote")  # its block prunes a superseded card
