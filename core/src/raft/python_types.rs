@@ -43,6 +43,7 @@ pub fn refused(py: Python<'_>, refusal: &Refusal) -> PyErr {
 }
 
 #[pyclass(
+    skip_from_py_object,
     eq,
     eq_int,
     frozen,
@@ -70,6 +71,7 @@ impl From<StateRole> for RaftRole {
 }
 
 #[pyclass(
+    skip_from_py_object,
     eq,
     eq_int,
     frozen,
@@ -95,6 +97,7 @@ impl From<ProgressState> for PeerState {
 }
 
 #[pyclass(
+    skip_from_py_object,
     eq,
     eq_int,
     frozen,
@@ -156,7 +159,13 @@ pub struct PyReady {
     pub wanted: Vec<(u64, u64, u64, u64)>,
 }
 
-#[pyclass(frozen, get_all, name = "PeerProgress", module = "tallystick_core")]
+#[pyclass(
+    skip_from_py_object,
+    frozen,
+    get_all,
+    name = "PeerProgress",
+    module = "tallystick_core"
+)]
 #[derive(Clone)]
 pub struct PyPeerProgress {
     pub id: u64,

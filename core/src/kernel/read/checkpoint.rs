@@ -45,7 +45,7 @@ impl From<RowError> for CheckpointError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(
     feature = "python",
-    pyo3::pyclass(module = "tallystick_core", frozen, get_all)
+    pyo3::pyclass(skip_from_py_object, module = "tallystick_core", frozen, get_all)
 )]
 pub struct CheckpointInfo {
     pub ledger_id: Hash32,

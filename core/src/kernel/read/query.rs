@@ -9,7 +9,7 @@ use crate::kernel::rules::kernel::Kernel;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(
     feature = "python",
-    pyo3::pyclass(module = "tallystick_core", frozen, get_all)
+    pyo3::pyclass(skip_from_py_object, module = "tallystick_core", frozen, get_all)
 )]
 pub struct KernelStatus {
     pub next_sequence: u64,
