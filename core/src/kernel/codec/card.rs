@@ -6,7 +6,7 @@ use crate::format::records::Price;
 use crate::format::rows::{CardRow, MandatedHoldRow, PriceLineRow, TermsRow};
 use crate::format::{flag, table, CardStatus, Head, Overrun, RowError, ZERO_ID};
 use crate::kernel::rows::card::Window;
-use crate::kernel::rows::{is_ascending, Card, CardLife, PriceLine, Slot, Terms};
+use crate::kernel::rows::{is_ascending, Card, CardLife, Hold, PriceLine, Slot, Terms};
 use crate::kernel::state::State;
 use crate::tree::LeafStack;
 
@@ -58,9 +58,11 @@ impl State {
         row.encode()
     }
 
-    pub fn terms_row(&self, row: &Terms) -> [u8; TermsRow::BYTES] {
+    /// Encodes a hold's pricing terms, if it has any.
+    pub fn terms_row(&self, hold: &Hold) -> Option<[u8; TermsRow::BYTES]> {
+        let row = self.terms_of(hold)?;
         let row = TermsRow {
-            hold: row.hold,
+            hold: hold.id,
             card: row.card,
             model: row.model,
             tiers: row.tiers,
@@ -70,7 +72,7 @@ impl State {
             debt_limit: row.debt_limit,
             beyond: row.beyond,
         };
-        row.encode()
+        Some(row.encode())
     }
 
     pub(super) fn decode_card(&mut self, row: &[u8]) -> Decoded {
@@ -180,7 +182,6 @@ impl State {
             "priced hold is missing its terms",
         )?;
         let terms = Terms {
-            hold: row.hold,
             card: row.card,
             is_quote,
             model: row.model,
@@ -204,26 +205,29 @@ impl State {
             are_lists,
             "tiers or regions in hold terms are not ascending",
         )?;
-        self.holds.get_mut(hold).terms = self.insert_terms(terms);
+        self.holds.get_mut(hold).terms = self.insert_terms(&terms);
         self.require_card_of(hold, &terms)
     }
 
-    fn mandated_terms(&self) -> impl Iterator<Item = &Terms> {
-        self.terms.rows().filter(|row| row.mandate != ZERO_ID)
+    fn mandated_holds(&self) -> impl Iterator<Item = MandatedHoldRow> + '_ {
+        self.holds.rows().filter_map(|hold| {
+            let mandate = self.terms_of(hold)?.mandate;
+            (mandate != ZERO_ID).then_some(MandatedHoldRow {
+                hold: hold.id,
+                mandate,
+            })
+        })
     }
 
     pub fn mandated_count(&self) -> usize {
-        self.mandated_terms().count()
+        let terms = self.terms.slots().map(|slot| self.terms.get(slot));
+        terms.filter(|terms| terms.mandate != ZERO_ID).count()
     }
 
     pub fn write_mandated_holds(&self, sink: &mut impl FnMut(&[u8])) {
-        let mut rows: Vec<_> = self.mandated_terms().collect();
+        let mut rows: Vec<_> = self.mandated_holds().collect();
         rows.sort_unstable_by_key(|row| row.hold);
-        for terms in rows {
-            let row = MandatedHoldRow {
-                hold: terms.hold,
-                mandate: terms.mandate,
-            };
+        for row in rows {
             write_row(sink, table::MANDATED_HOLD, &row.encode());
         }
     }
@@ -231,14 +235,14 @@ impl State {
     pub(super) fn decode_mandated_hold(&mut self, row: &[u8]) -> Decoded {
         let row = MandatedHoldRow::decode(row)?;
         let missing = || RowError("terms not found for a hold placed under a mandate".to_owned());
-        let slot = self.terms.find(row.hold).ok_or_else(missing)?;
-        let terms = self.terms.get_mut(slot);
+        let hold = self.holds.find_row(row.hold).ok_or_else(missing)?;
+        let terms = self.terms_of(hold).ok_or_else(missing)?;
         let may_be = row.mandate != ZERO_ID && terms.overrun != Overrun::Debt;
         require(
             may_be,
             "hold placed under a mandate has a zero mandate ID or allows debt",
         )?;
-        terms.mandate = row.mandate;
+        self.terms.set_mandate(hold.terms, row.mandate);
         Ok(())
     }
 

@@ -57,8 +57,8 @@ pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
             last_table != 0 || number == table::LEDGER,
             "the first row must be the ledger row",
         )?;
-        if number != last_table {
-            state.reserve_rows(number, rows);
+        if number == table::HOLD && last_table != table::HOLD {
+            state.reserve_holds(rows);
         }
         (last_table, last_key) = (number, key);
         state.decode_row(number, content, &mut pending, genesis)?;
@@ -88,15 +88,11 @@ fn split_row<'a>(rows: &mut &'a [u8]) -> Result<(u16, &'a [u8]), RowError> {
 }
 
 impl State {
-    /// Sizes the index of a table that grows with calls, given the rows after its first.
-    fn reserve_rows(&mut self, number: u16, rest: &[u8]) {
-        let rows = rest.chunks_exact(ROW_PREFIX_BYTES + ROW_BYTES[usize::from(number)]);
-        let own = rows.take_while(|row| u16_at(row, 0) == number);
-        match number {
-            table::HOLD => self.holds = Table::with_capacity(1 + own.count()),
-            table::TERMS => self.terms = Table::with_capacity(1 + own.count()),
-            _ => {}
-        }
+    /// Sizes the index of holds, which grows with calls, given the rows after the first hold.
+    fn reserve_holds(&mut self, rest: &[u8]) {
+        let rows = rest.chunks_exact(ROW_PREFIX_BYTES + ROW_BYTES[usize::from(table::HOLD)]);
+        let holds = rows.take_while(|row| u16_at(row, 0) == table::HOLD);
+        self.holds = Table::with_capacity(1 + holds.count());
     }
 
     fn decode_row(

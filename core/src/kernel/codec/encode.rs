@@ -219,7 +219,8 @@ impl State {
         for row in self.accounts.sorted() {
             write_row(sink, table::ACCOUNT, &self.account_row(row));
         }
-        for row in self.holds.sorted() {
+        let holds = self.holds.sorted();
+        for row in &holds {
             write_row(sink, table::HOLD, &self.hold_row(row));
         }
         for row in self.live_ids.iter() {
@@ -240,8 +241,8 @@ impl State {
         for row in self.quotes.sorted() {
             write_row(sink, table::QUOTE, &self.quote_row(row));
         }
-        for row in self.terms.sorted() {
-            write_row(sink, table::TERMS, &self.terms_row(row));
+        for row in holds.into_iter().filter_map(|hold| self.terms_row(hold)) {
+            write_row(sink, table::TERMS, &row);
         }
         for row in self.corrections.values() {
             write_row(sink, table::CORRECTION, &self.correction_row(row));

@@ -79,7 +79,7 @@ impl Kernel {
             table::CARD => found(&state.cards, id(), |row| state.card_row(row))?,
             table::PRICE_LINE => found(&state.price_lines, id(), |row| state.price_line_row(row))?,
             table::QUOTE => found(&state.quotes, id(), |row| state.quote_row(row))?,
-            table::TERMS => found(&state.terms, id(), |row| state.terms_row(row))?,
+            table::TERMS => state.terms_row(state.holds.find_row(id())?)?.into(),
             table::DESTINATION => found(&state.destinations, id(), DestinationRow::encode)?,
             table::CORRECTION => state
                 .correction_row(state.corrections.get(&number())?)

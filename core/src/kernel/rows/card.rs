@@ -81,9 +81,8 @@ pub struct PriceLine {
 pub type Permitted = [Id16; MAX_PERMITTED];
 
 /// The pricing terms of a hold that is priced by a rate card or quote.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Terms {
-    pub hold: Id16,
     /// ID of the rate card, or of the quote if `is_quote` is set.
     pub card: Id16,
     pub is_quote: bool,
@@ -103,7 +102,6 @@ pub struct Terms {
 
 keyed!(Card, id: Id16);
 keyed!(PriceLine, id: Id16);
-keyed!(Terms, hold: Id16);
 
 impl Card {
     /// Returns whether the card is published and in effect at time `t`.

@@ -26,8 +26,10 @@ pub mod proposal;
 pub mod queue;
 pub mod quote;
 pub mod recovery;
+pub mod slab;
 pub mod sorted_map;
 pub mod table;
+pub mod terms_store;
 
 pub use account::{Account, Consent, Unit};
 pub use card::{
@@ -53,3 +55,4 @@ pub use quote::{Exchange, Quote, QuoteLine};
 pub use recovery::{Recoveries, Recovery};
 pub use sorted_map::SortedMap;
 pub use table::{Row, Slot, Table};
+pub use terms_store::TermsStore;

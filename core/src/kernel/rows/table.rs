@@ -1,4 +1,4 @@
-//! A hash-indexed table with stable row slots and copy-on-write storage.
+//! A hash-indexed table with stable row slots.
 //!
 //! A row keeps its slot for life, so tables refer to each other by slot (4 bytes, no hashing) and
 //! only external input is looked up by ID. The index stores only slots and compares keys in the row
@@ -10,32 +10,22 @@
 //!
 //! Clients partly control IDs, so the hash is seeded per process. No kernel output depends on index
 //! order.
-//!
-//! Clones share chunks of rows, so cloning millions of rows takes milliseconds. After a clone, the
-//! first write to a chunk copies it.
 
 use std::hash::BuildHasher;
-use std::iter::repeat_n;
 use std::ops::Range;
-use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::checked_math::broken;
+use super::slab::Slab;
+pub use super::slab::Slot;
 use crate::format::{Id16, Key32};
-
-/// The index of a row in its table, stable until the row is removed.
-pub type Slot = u32;
-
-/// Rows per chunk, a power of two. Larger chunks make cloning faster but the first writes after a
-/// clone slower.
-const CHUNK_ROWS: usize = 64;
 
 /// Number of hash index shards, a power of two.
 const SHARD_COUNT: usize = 64;
 
-/// A key type that a table can hash. Keys must sort in the same order as their bytes.
-pub trait TableKey: Copy + Ord {
+/// A key type that a table can hash. Ordered keys must sort in the same order as their bytes.
+pub trait TableKey: Copy + Eq {
     fn hash_with(&self, hasher: &DefaultHashBuilder) -> u64;
 }
 
@@ -84,11 +74,7 @@ pub(super) use keyed;
 
 #[derive(Clone)]
 pub struct Table<R: Row> {
-    /// Row storage. Unused slots in the last chunk hold a copy of an arbitrary row.
-    chunks: Vec<Arc<[R]>>,
-    /// Number of slots allocated so far, including freed ones.
-    slots: usize,
-    free: Vec<Slot>,
+    rows: Slab<R>,
     shards: Vec<HashTable<Slot>>,
     hasher: DefaultHashBuilder,
 }
@@ -96,9 +82,7 @@ pub struct Table<R: Row> {
 impl<R: Row> Default for Table<R> {
     fn default() -> Self {
         Self {
-            chunks: Vec::new(),
-            slots: 0,
-            free: Vec::new(),
+            rows: Slab::default(),
             shards: vec![HashTable::new(); SHARD_COUNT],
             hasher: DefaultHashBuilder::default(),
         }
@@ -116,7 +100,7 @@ impl<R: Row> Table<R> {
     }
 
     pub fn len(&self) -> usize {
-        self.slots - self.free.len()
+        self.rows.len()
     }
 
     #[inline]
@@ -134,40 +118,21 @@ impl<R: Row> Table<R> {
     /// Returns the row in `slot`, which must be in use.
     #[inline]
     pub fn get(&self, slot: Slot) -> &R {
-        row_at(&self.chunks, slot)
+        self.rows.get(slot)
     }
 
     /// Returns the row in `slot` for modification. Its key must not be changed.
     #[inline]
     pub fn get_mut(&mut self, slot: Slot) -> &mut R {
-        let slot = slot as usize;
-        &mut Arc::make_mut(&mut self.chunks[slot / CHUNK_ROWS])[slot % CHUNK_ROWS]
+        self.rows.get_mut(slot)
     }
 
     pub fn insert(&mut self, row: R) -> Slot {
         let hash = row.key().hash_with(&self.hasher);
-        let slot = match self.free.pop() {
-            Some(slot) => {
-                *self.get_mut(slot) = row;
-                slot
-            }
-            None => self.push(row),
-        };
-        let (chunks, hasher) = (&self.chunks, &self.hasher);
-        self.shards[shard_of(hash)].insert_unique(hash, slot, |&other| {
-            row_at(chunks, other).key().hash_with(hasher)
-        });
-        slot
-    }
-
-    fn push(&mut self, row: R) -> Slot {
-        let slot = Slot::try_from(self.slots).expect("a table must have fewer than 2^32 rows");
-        self.slots += 1;
-        if self.slots > CHUNK_ROWS * self.chunks.len() {
-            self.chunks.push(repeat_n(row, CHUNK_ROWS).collect());
-        } else {
-            *self.get_mut(slot) = row;
-        }
+        let slot = self.rows.insert(row);
+        let (rows, hasher) = (&self.rows, &self.hasher);
+        self.shards[shard_of(hash)]
+            .insert_unique(hash, slot, |&other| rows.get(other).key().hash_with(hasher));
         slot
     }
 
@@ -177,7 +142,7 @@ impl<R: Row> Table<R> {
         match self.shards[shard_of(hash)].find_entry(hash, |&s| s == slot) {
             Ok(entry) => {
                 entry.remove();
-                self.free.push(slot);
+                self.rows.remove(slot);
             }
             Err(_) => broken("row to remove not found in its table"),
         }
@@ -185,25 +150,17 @@ impl<R: Row> Table<R> {
 
     /// Iterates over the used slots in storage order, which keeps a scan of a large table in cache.
     pub fn slots(&self) -> impl Iterator<Item = Slot> + '_ {
-        self.slots_in(0..self.slots)
+        self.slots_in(0..self.slot_count())
     }
 
     /// Returns the number of slots, including free ones.
     pub fn slot_count(&self) -> usize {
-        self.slots
+        self.rows.slot_count()
     }
 
     /// Iterates over the used slots within `range`.
     pub fn slots_in(&self, range: Range<usize>) -> impl Iterator<Item = Slot> {
-        let range = range.start..range.end.min(self.slots);
-        let mut is_used = vec![true; range.len()];
-        let free = self.free.iter().map(|&slot| slot as usize);
-        for slot in free.filter(|slot| range.contains(slot)) {
-            is_used[slot - range.start] = false;
-        }
-        range
-            .zip(is_used)
-            .filter_map(|(slot, is_used)| is_used.then_some(slot as Slot))
+        self.rows.slots_in(range)
     }
 
     /// Iterates over the rows in arbitrary order.
@@ -212,7 +169,10 @@ impl<R: Row> Table<R> {
     }
 
     /// Returns all rows, sorted by key.
-    pub fn sorted(&self) -> Vec<&R> {
+    pub fn sorted(&self) -> Vec<&R>
+    where
+        R::Key: Ord,
+    {
         // Sort a contiguous copy of the keys: comparing them in their rows is three times slower.
         let mut keys: Vec<(R::Key, Slot)> = self
             .slots()
@@ -221,12 +181,6 @@ impl<R: Row> Table<R> {
         keys.sort_unstable();
         keys.into_iter().map(|(_, slot)| self.get(slot)).collect()
     }
-}
-
-#[inline]
-fn row_at<R>(chunks: &[Arc<[R]>], slot: Slot) -> &R {
-    let slot = slot as usize;
-    &chunks[slot / CHUNK_ROWS][slot % CHUNK_ROWS]
 }
 
 /// Selects the index shard, using hash bits that the shard's own table does not use.

@@ -140,7 +140,7 @@ fn quoted(state: &State, hold: &Hold, additional: u128) -> Option<Slot> {
     if additional == 0 || hold.terms == Slot::MAX {
         return None;
     }
-    quote::of_terms(state, state.terms.get(hold.terms))
+    quote::of_terms(state, &state.terms.get(hold.terms))
 }
 
 /// Executes CAPTURE, which bills a hold up to a cumulative amount.
@@ -160,7 +160,8 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     input.check_signer(state, &signed_by::CAPTURE)?;
     let slot = payees_hold(state, input, hold_id)?;
     let hold = *state.holds.get(slot);
-    let terms = (hold.terms != Slot::MAX).then(|| state.terms.get(hold.terms));
+    let terms = state.terms_of(&hold);
+    let terms = terms.as_ref();
     require(terms.is_some() == usage.is_some(), Code::HoldMode)?;
     // A payee that does not support destinations can still capture any FLAT hold.
     let crossing = state.destination_of(&hold).filter(|row| {

@@ -16,7 +16,7 @@ const USAGE_HEAD_BYTES: usize = 40;
 const USAGE_LINE_BYTES: usize = 24;
 pub const MAX_USAGE_CONTS: u16 = 8;
 
-/// Parses and validates a RESERVE's pricing terms. The hold ID is left unset.
+/// Parses and validates a RESERVE's pricing terms.
 pub fn parse_terms(content: &[u8], is_quote: bool, is_mandated: bool) -> Result<Terms, Code> {
     let unused = if is_quote {
         0..16
@@ -36,7 +36,6 @@ pub fn parse_terms(content: &[u8], is_quote: bool, is_mandated: bool) -> Result<
     let fits = !is_mandated || mandate != ZERO_ID && !is_debt;
     require(fits, Code::BadField)?;
     Ok(Terms {
-        hold: ZERO_ID,
         card: id16_at(content, if is_quote { QUOTE_AT } else { 0 }),
         is_quote,
         model: id16_at(content, 16),

@@ -229,12 +229,7 @@ fn open_hold(
     money: Money,
 ) {
     let debt = asked.debt();
-    let terms = asked.terms.map(|terms| {
-        state.insert_terms(Terms {
-            hold: deal.hold,
-            ..terms
-        })
-    });
+    let terms = asked.terms.map(|terms| state.insert_terms(&terms));
     let destination = asked.destination.map(|destination| {
         state.destinations.insert(DestinationRow {
             hold: deal.hold,

@@ -73,7 +73,7 @@ impl State {
         self.cards.remove(slot);
     }
 
-    pub fn insert_terms(&mut self, terms: Terms) -> Slot {
+    pub fn insert_terms(&mut self, terms: &Terms) -> Slot {
         self.terms.insert(terms)
     }
 
@@ -128,8 +128,9 @@ impl State {
             problems.push("price line belongs to no rate card".to_owned());
         }
         let priced = self.holds.rows().filter(|hold| hold.terms != Slot::MAX);
-        let fitting = priced.filter(|hold| self.terms.find(hold.id) == Some(hold.terms));
-        if fitting.count() != self.terms.len() {
+        let mut slots: Vec<_> = priced.map(|hold| hold.terms).collect();
+        slots.sort_unstable();
+        if !self.terms.slots().eq(slots) {
             problems.push("terms rows do not match the priced holds".to_owned());
         }
     }

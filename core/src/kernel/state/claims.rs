@@ -55,9 +55,8 @@ impl State {
 
     /// Sets the total charged to a hold in excess of its reserved funds, with an undo entry.
     pub fn set_beyond(&mut self, terms: Slot, beyond: u128) {
-        let row = self.terms.get_mut(terms);
-        let old = row.beyond;
-        row.beyond = beyond;
+        let old = self.terms.get(terms).beyond;
+        self.terms.set_beyond(terms, beyond);
         self.journal
             .note(|| Undo::Claim(ClaimUndo::BeyondSet(terms, old)));
     }

@@ -197,8 +197,8 @@ impl State {
     ///
     /// Relations are ignored, because they apply only when a hold is placed.
     fn pays_within_earmarks(&self, hold: &Hold, shares: &Shares) -> bool {
-        let terms = (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms));
-        let agreed = terms.map(Terms::agreed);
+        let terms = self.terms_of(hold);
+        let agreed = terms.as_ref().map(Terms::agreed);
         let (payer, payee) = (self.accounts.get(hold.payer), self.accounts.get(hold.payee));
         let pinning = shares.parts().iter().filter(|share| share.rest() > 0);
         pinning.into_iter().all(|share| {

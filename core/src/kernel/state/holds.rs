@@ -94,7 +94,7 @@ impl State {
         self.leave_open_hold(slot);
         self.ended.push_back(slot);
         let rules = self.rules_at(hold.expires_at_ns);
-        if hold.allows_late_capture(self.terms_of(&hold), &rules) {
+        if hold.allows_late_capture(self.terms_of(&hold).as_ref(), &rules) {
             self.begin_grace(slot);
         } else {
             self.release_uncharged_usage(slot);

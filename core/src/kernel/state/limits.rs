@@ -213,7 +213,8 @@ impl State {
                 HoldStatus::Open => Some(hold.maximum.saturating_sub(hold.captured)),
                 _ => {
                     let rules = self.rules_at(hold.expires_at_ns);
-                    let allows_late_capture = hold.allows_late_capture(self.terms_of(hold), &rules);
+                    let allows_late_capture =
+                        hold.allows_late_capture(self.terms_of(hold).as_ref(), &rules);
                     allows_late_capture.then_some(0)
                 }
             };

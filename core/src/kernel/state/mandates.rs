@@ -36,7 +36,10 @@ impl State {
     /// Returns whether an expired hold may still be captured, under the rules version in effect
     /// when it expired.
     pub fn allows_late_capture(&self, hold: &Hold) -> bool {
-        hold.allows_late_capture(self.terms_of(hold), &self.rules_at(hold.expires_at_ns))
+        hold.allows_late_capture(
+            self.terms_of(hold).as_ref(),
+            &self.rules_at(hold.expires_at_ns),
+        )
     }
 
     /// Subtracts a hold's uncharged remainder from its mandate's usage.

@@ -121,7 +121,7 @@ impl State {
                 self.remove_claim(id);
                 old.into_iter().for_each(|row| self.enter_claim(row));
             }
-            ClaimUndo::BeyondSet(slot, old) => self.terms.get_mut(slot).beyond = old,
+            ClaimUndo::BeyondSet(slot, old) => self.terms.set_beyond(slot, old),
         }
     }
 

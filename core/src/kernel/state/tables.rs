@@ -13,7 +13,7 @@ use crate::kernel::rows::{
     Account, Card, CardRetention, Channel, Claim, Consent, Correction, Dispute, Exchange, Grant,
     Hold, Key, Limit, LimitKey, List, LiveId, Mandate, Mark, Name, Netting, Order, PriceLine,
     Principal, Quote, Recoveries, Reference, RelationKey, Roll, Schedule, Shares, Slot, SortedMap,
-    Table, Terms, Unit, Zone,
+    Table, Terms, TermsStore, Unit, Zone,
 };
 
 /// The ledger's state: the tables of format.md section 10 and their derived indexes.
@@ -39,7 +39,7 @@ pub struct State {
     pub channels: Table<Channel>,
     pub cards: Table<Card>,
     pub price_lines: Table<PriceLine>,
-    pub terms: Table<Terms>,
+    pub terms: TermsStore,
     pub destinations: Table<DestinationRow>,
     pub live_ids: Window<LiveId>,
     pub references: Window<Reference>,
@@ -149,7 +149,8 @@ impl State {
     }
 
     /// Returns a hold's pricing terms, or `None` if no rate card or quote prices the hold.
-    pub fn terms_of(&self, hold: &Hold) -> Option<&Terms> {
+    #[inline]
+    pub fn terms_of(&self, hold: &Hold) -> Option<Terms> {
         (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms))
     }
 
