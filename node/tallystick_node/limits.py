@@ -196,11 +196,11 @@ READ_CHUNK_BYTES: Final = 4 * _MIB
 # nodes must cut identically. Startup reads one row per unsealed entry, in at most 0.2 s.
 SEGMENT_ENTRIES: Final = 65_536
 SEGMENT_BYTES: Final = 64 * _MIB
-# The maximum share of one CPU for sealing, so that it does not slow down payments.
+# The share of one CPU for sealing. While sealing lags, the share rises steadily to its maximum, so
+# payments lose little to it in a burst, and always keep most of the CPU.
 SEALING_SHARE: Final = 0.1
-# The share under a load that sealing cannot keep up with. Payments need the CPU then, and sealing
-# catches up later.
-BUSY_SEALING_SHARE: Final = 0.02
+MAX_SEALING_SHARE: Final = 0.3
+SEALING_RAMP_S: Final = 120.0
 # A sealing batch, limited by count and by size. It holds the GIL, and so delays payments, for less
 # than a millisecond.
 SEALED_AT_ONCE: Final = 32
@@ -247,7 +247,7 @@ RESERVE_STEP_BYTES: Final = 8 * _MIB
 READS_OF_ONE_STATE: Final = 5
 # How often to check free disk space and retry writes that are waiting for it.
 DISK_CHECK_S: Final = 0.5
-# Minimum interval between leadership transfers for a full disk, as all disks may be full.
+# Minimum interval between leadership transfers for a full disk while no peer is fit.
 FULL_LEADER_S: Final = 60.0
 # The retry delay suggested to clients while the disk is full.
 FULL_RETRY_MS: Final = 1_000

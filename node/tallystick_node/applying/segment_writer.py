@@ -5,10 +5,10 @@ cut the log at the same positions (`SEGMENT_ENTRIES`, `SEGMENT_BYTES`). Only app
 sealed, because Raft never overwrites those.
 
 A worker appends entries to the next segment in small batches, soon after they are applied. It
-pauses after each batch to limit itself to `SEALING_SHARE` of one CPU, and uses less while entries
-arrive faster than it could seal them. When a segment is full, the worker syncs it and reads it
-back; only then does the store use it (`LogRows.seal`). A crash before that leaves a file that is
-ignored, and the next start rewrites the segment.
+pauses after each batch to limit itself to a share of one CPU, which grows while it lags
+(`sealing_share`). When a segment is full, the worker syncs it and reads it back; only then does the
+store use it (`LogRows.seal`). A crash before that leaves a file that is ignored, and the next start
+rewrites the segment.
 
 Sealing pauses while the disk is full. A corrupt entry stops sealing but not the node, which may be
 needed for a quorum.
@@ -22,10 +22,11 @@ import structlog
 from tallystick_node.environment import Environment
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
-    BUSY_SEALING_SHARE,
     DISK_CHECK_S,
+    MAX_SEALING_SHARE,
     SEALED_AT_ONCE,
     SEALED_AT_ONCE_BYTES,
+    SEALING_RAMP_S,
     SEALING_SHARE,
     SEGMENT_BYTES,
     SEGMENT_ENTRIES,
@@ -126,7 +127,7 @@ class SegmentSealer:
         self._now_s = machine.monotonic_s
         self._waiting_count = applied_index + 1 - store.first_unsealed_index
         self._waiting_bytes = 0
-        self._started_s = self._took_s = 0.0  # timing of the last batch
+        self._busy_since_s = 0.0
         self._is_busy = False
         self._loop = asyncio.get_running_loop()
         self._worker = machine.worker("sealer")
@@ -149,7 +150,7 @@ class SegmentSealer:
     def _begin_if_due(self) -> None:
         is_due = self._waiting_count >= self._at_once or self._waiting_bytes >= SEALED_AT_ONCE_BYTES
         if is_due and not self._is_busy:
-            self._is_busy = True
+            self._is_busy, self._busy_since_s = True, self._now_s()
             self._worker.put(self._write_batch)
 
     def _write_batch(self) -> None:
@@ -157,12 +158,11 @@ class SegmentSealer:
         limits CPU use.
         """
         started_s = self._now_s()
-        share = self._cpu_share(started_s)
+        share = sealing_share(started_s - self._busy_since_s)
         self._waiting_count = self._waiting_bytes = 0
         try:
             self._is_busy = self._cutter.write_next_batch(self._applied_index)
-            self._started_s, self._took_s = started_s, self._now_s() - started_s
-            rest_s = self._took_s * (1 / share - 1)
+            rest_s = (self._now_s() - started_s) * (1 / share - 1)
         except DamagedLogError as error:
             _log.error("the log is damaged; sealing has stopped", why=str(error))
             return
@@ -174,8 +174,7 @@ class SegmentSealer:
                 self._loop.call_later, rest_s, self._worker.put, self._write_batch
             )
 
-    def _cpu_share(self, now_s: float) -> float:
-        """Returns the share of one CPU to use, given the load since the last batch."""
-        needed_s = self._waiting_bytes / SEALED_AT_ONCE_BYTES * self._took_s
-        keeps_up = needed_s <= SEALING_SHARE * (now_s - self._started_s)
-        return SEALING_SHARE if keeps_up else BUSY_SEALING_SHARE
+
+def sealing_share(lag_s: float) -> float:
+    """Returns the share of one CPU to use when sealing has not caught up for `lag_s`."""
+    return SEALING_SHARE + (MAX_SEALING_SHARE - SEALING_SHARE) * min(1.0, lag_s / SEALING_RAMP_S)

@@ -2,6 +2,8 @@
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from tests.node.applying.workers import until
@@ -10,7 +12,6 @@ from tests.node.store_tools import append, break_payload, entry, new_store
 from tallystick_node.applying import segment_writer
 from tallystick_node.applying.segment_writer import SegmentBuilder, SegmentSealer
 from tallystick_node.environment import THIS_MACHINE
-from tallystick_node.limits import BUSY_SEALING_SHARE, SEALING_SHARE
 from tallystick_node.storage import Store
 
 pytestmark = pytest.mark.thorough
@@ -36,18 +37,32 @@ async def test_sealer_seals_only_applied_entries(store: Store) -> None:
     store.close()
 
 
-async def test_sealer_reduces_cpu_share_under_heavy_load(
-    store: Store,
-) -> None:
-    running = SegmentSealer(store, 0, THIS_MACHINE)
-    running._is_busy = True  # no new work starts
-    running._started_s, running._took_s = 100.0, 0.02  # for a MiB
-    running.on_applied(1, 4 << 20)
-    assert running._cpu_share(101.0) == SEALING_SHARE
-    running.on_applied(2, 2 << 20)
-    assert running._cpu_share(101.0) == BUSY_SEALING_SHARE
-    assert running._cpu_share(102.0) == SEALING_SHARE
-    await running.stop()
+async def test_sealer_takes_more_of_a_core_while_it_lags(store: Store, monkeypatch) -> None:
+    worker, now_s, has_backlog = Mock(), 1_000.0, True
+
+    def write_for_a_second(*_) -> bool:
+        nonlocal now_s
+        now_s += 1
+        return has_backlog
+
+    def next_share() -> float:
+        nonlocal now_s
+        sealer._write_batch()
+        pause_s = worker.post_callback.call_args.args[1]
+        now_s += pause_s
+        return round(1 / (1 + pause_s), 3)
+
+    monkeypatch.setattr(SegmentBuilder, "write_next_batch", write_for_a_second)
+    environment = SimpleNamespace(monotonic_s=lambda: now_s, worker=lambda _: worker)
+    sealer = SegmentSealer(store, 40, environment)
+    shares = [next_share() for _ in range(60)]
+    assert shares == sorted(shares)
+    assert (shares[0], shares[-1]) == (0.1, 0.3)
+    has_backlog = False
+    sealer._write_batch()
+    has_backlog = True
+    sealer.on_applied(41, 4 << 20)
+    assert next_share() == 0.1
     store.close()
 
 
