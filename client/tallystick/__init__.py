@@ -41,16 +41,15 @@ _NAMES: Final = {
         CorrectionExceeds CorrectionRefused CorrectionTooLate CreditInUse DelegationInvalid
         DisputeNotFound DisputeRefused FundsHeld FundsRefused GrantNotFound GrantRefused
         HoldExhausted HoldExpired HoldNotAccepted HoldNotFound HoldRefused IdConflict
-        InsufficientFunds
-        InvalidArgument InvalidEnvelope InvalidQuote InvalidRecord InvalidVoucher KeyNotFound
-        KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused LimitWidened ListNotFound
-        LookupFailed MakerCannotPay MandateNotFound MandateRefused NameNotFound NettingRefused
-        NoLeader NoRoute NotFound NotPriced OutcomeUnknown Overloaded PayeeOverloaded PaymentError
-        PaymentExpired PaymentReturned PaymentUnderWay PaymentUnproved PriceRefused
-        PrincipalNotFound ProtocolError QuoteNotFound QuoteRefused RecordRefused RecoveryRefused
-        ReferenceConflict ReferenceTaken ReferenceUsed Refused RelationNotFound RepriceRefused
-        StorageFull TallystickError TooLate UnitNotFound UnknownKey VoucherLowered WrongSide
-        ZoneRefused
+        InsufficientFunds InvalidArgument InvalidEnvelope InvalidQuote InvalidRecord InvalidVoucher
+        KeyNotFound KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused LimitWidened
+        ListNotFound LookupFailed MakerCannotPay MandateNotFound MandateRefused NameNotFound
+        NettingRefused NoLeader NoRoute NodeClockJumped NotFound NotPriced OutcomeUnknown Overloaded
+        PayeeOverloaded PaymentError PaymentExpired PaymentReturned PaymentUnderWay PaymentUnproved
+        PriceRefused PrincipalNotFound ProtocolError QuoteNotFound QuoteRefused RecordRefused
+        RecoveryRefused ReferenceConflict ReferenceTaken ReferenceUsed Refused RelationNotFound
+        RepriceRefused StorageFull TallystickError TooLate UnitNotFound UnknownKey VoucherLowered
+        WrongSide ZoneRefused
     """,
     "tallystick.errors.batches": "BatchResult RowOutcome RowStatus",
     "tallystick.errors.key_lookups": "KeyLookup",

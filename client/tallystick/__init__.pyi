@@ -74,6 +74,7 @@ from tallystick.errors import MandateNotFound as MandateNotFound
 from tallystick.errors import MandateRefused as MandateRefused
 from tallystick.errors import NameNotFound as NameNotFound
 from tallystick.errors import NettingRefused as NettingRefused
+from tallystick.errors import NodeClockJumped as NodeClockJumped
 from tallystick.errors import NoLeader as NoLeader
 from tallystick.errors import NoRoute as NoRoute
 from tallystick.errors import NotFound as NotFound

@@ -188,7 +188,9 @@ class Node:
             operators=operators,
             is_unapproved_upgrade=partial(is_unapproved_upgrade, self.kernel),
         )
-        self.disk = DiskMonitor(self.store, self.metrics, self.replica.transfer_leadership, now_s)
+        self.disk = DiskMonitor(
+            self.store, self.metrics, self.replica.fitness.yield_for_full_disk, now_s
+        )
         self._make_readers(applied)
         if self.archive is not None:
             self.archive.connect(self.replica, self.reads)
@@ -313,6 +315,7 @@ class Node:
             leader_hint=self.leader_hint,
             connections=self.connections,
             gives_way=self.replica.fitness.yield_if_clock_slow,
+            clock_jump_left_ms=self._machine.clock_jump_left_ms,
             storage_full=lambda: self.disk.is_full,
             budget=self.budget,
             old_corrections=OldCorrections(self.kernel, self.store, self.reads)
@@ -395,6 +398,7 @@ class Node:
             kernel=self.kernel,
             log_time_ns=lambda: self.reads.log_time_ns,
             clock_ns=self._machine.clock_ns,
+            clock_jump_ns=self._machine.clock_jump_ns,
             witness=AuditedCalls(self.kernel, self.trail.append, self.reads.find_principal),
             on_failure=self.replica.request_failed,
         )

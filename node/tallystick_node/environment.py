@@ -9,6 +9,7 @@ A `Worker` runs fire-and-forget jobs with little overhead per job.
 """
 
 import asyncio
+import math
 import os
 import threading
 import time
@@ -18,8 +19,9 @@ from contextlib import suppress
 from queue import Empty, Queue, SimpleQueue
 from typing import Any, Final, TypeVarTuple
 
+from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_node.fatal_errors import fatal
-from tallystick_proto.clock import GuardedClock
+from tallystick_proto.clock import JUMP_WAIT_NS, GuardedClock
 
 What = TypeVarTuple("What")
 
@@ -141,6 +143,17 @@ class Environment:
     def clock_ns(self) -> int:
         """Returns the wall-clock time in ns since the Unix epoch. It is not monotonic."""
         return self.wall_clock.now_ns()
+
+    def clock_jump_ns(self) -> int:
+        """Returns how far the system clock is ahead of `clock_ns` during an ignored jump, or 0."""
+        return self.wall_clock.jump_ns()
+
+    def clock_jump_left_ms(self, id_time_ns: int) -> int:
+        """Returns how long a jump will be ignored, if an id's time fits that jump. Otherwise 0."""
+        jump_ns = self.clock_jump_ns()
+        if jump_ns and -JUMP_WAIT_NS <= id_time_ns - self.clock_ns() - jump_ns <= MAX_ID_AHEAD_NS:
+            return math.ceil(self.wall_clock.jump_left_ns() / 1_000_000)
+        return 0
 
 
 THIS_MACHINE: Final = Environment()

@@ -81,6 +81,14 @@ class GuardedClock:
             self.now_ns()
             return self._jump.offset_ns - (self._offset_ns or 0) if self._jump else 0
 
+    def jump_left_ns(self) -> int:
+        """Returns how long a jump will be ignored unless it is confirmed, or 0 without a jump."""
+        with self._lock:
+            self.now_ns()
+            if self._jump is None:
+                return 0
+            return max(1, self._jump.noted_ns + JUMP_WAIT_NS - self._elapsed_ns())
+
     def accepts_jump_within(self, span_s: float) -> bool:
         """Returns whether a jump that an earlier reading has found will be accepted so soon."""
         if self._jump is not None:

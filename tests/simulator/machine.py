@@ -62,6 +62,12 @@ class SimMachine:
     def clock_ns(self) -> int:
         return wall_clock_ns(self._loop, self.ahead_s)
 
+    def clock_jump_ns(self) -> int:
+        return 0
+
+    def clock_jump_left_ms(self, id_time_ns: int) -> int:
+        return 0
+
     def monotonic_s(self) -> float:
         return self._loop.time() + self._spent_s
 

@@ -22,6 +22,7 @@ from tallystick import (
     LimitExceeded,
     MandateNotFound,
     MandateRefused,
+    NodeClockJumped,
     PayeeOverloaded,
     RecordRefused,
     TallystickError,
@@ -183,6 +184,7 @@ def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
     for kind, refuse in (
         (Unpriced, no_price),
         (PayeeOverloaded, provider_quota_reached),
+        (NodeClockJumped, ledger_unreachable),
         (JournalFull, journal_full),
         (DatabaseUnavailable, database_unavailable),
     ):

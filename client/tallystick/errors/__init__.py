@@ -23,7 +23,9 @@
     ├── Refused                       the whole envelope was rejected
     │   ├── Overloaded                no capacity
     │   │   └── StorageFull, PayeeOverloaded
-    │   └── NoLeader, TooLate, IdConflict, UnknownKey, InvalidEnvelope
+    │   ├── InvalidEnvelope
+    │   │   └── NodeClockJumped
+    │   └── NoLeader, TooLate, IdConflict, UnknownKey
     └── RecordRefused                 one committed record was rejected: see `index`
         ├── NotFound
         │   ├── AccountNotFound, UnitNotFound, HoldNotFound, PrincipalNotFound, KeyNotFound

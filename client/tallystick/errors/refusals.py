@@ -207,7 +207,7 @@ class Refused(TallystickError):  # noqa: N818 - a public name
 
 
 class Overloaded(Refused, codes="OVERLOADED"):
-    """The nodes stayed overloaded until the deadline. Nothing was committed."""
+    """The nodes stayed overloaded until the deadline."""
 
     retryable = True
     retry_after_s: float = 0.0  # the node's suggested retry delay, if any
@@ -225,7 +225,7 @@ class PayeeOverloaded(Overloaded):
 
 
 class NoLeader(Refused, codes="NOT_LEADER UNAVAILABLE"):
-    """The cluster had no leader before the deadline. Nothing was committed."""
+    """The cluster had no leader before the deadline."""
 
     retryable = True
 
@@ -244,6 +244,13 @@ class UnknownKey(Refused, codes="UNKNOWN_SIGNER UNKNOWN_KEY"):
 
 class InvalidEnvelope(Refused):
     """The envelope's encoding, signature, ledger ID or timestamps are invalid."""
+
+
+class NodeClockJumped(InvalidEnvelope):
+    """A node ignores a jump of its clock for up to ten minutes. The caller's clock may be right."""
+
+    retryable = True
+    retry_after_s: float = 0.0  # until the node accepts its new time
 
 
 def refused(code: Code, envelope_id: bytes = b"", *, message: str = "") -> Refused:

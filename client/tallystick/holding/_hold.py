@@ -66,6 +66,10 @@ from tallystick_ledger.state_rows import HoldRow
 # Asks the payer to extend a hold; the payer may refuse, or add less.
 AskPayer: TypeAlias = Callable[[HoldId, int], Awaitable[None]]
 WORST_CASE: Final = WorstCase()
+_CAPTURED_LATER: Final = (
+    "The usage may still be charged: unless it has closed, this client repeats the capture before "
+    "the hold expires. Do not charge it with another hold."
+)
 
 
 class HoldRecords(Protocol):
@@ -503,11 +507,17 @@ class Hold:
             self._on_closed()  # expiry released the rest, which is fine unless usage was lost
             if self._observed > self._captured:
                 raise
-        except Exception:
-            if self._renewer is not None:
-                self._renewer.stop_renewing(self)
+        except Exception as error:
+            self._on_end_failed(error)
             raise
         return self._capture_receipt
+
+    def _on_end_failed(self, error: Exception) -> None:
+        if self._renewer is not None:
+            self._renewer.stop_renewing(self)
+            is_unpaid = self._observed > self._captured
+            if is_unpaid and isinstance(error, TallystickError) and error.retryable:
+                error.advice = _CAPTURED_LATER
 
     async def _catch_up(self) -> None:
         """Prices the usage that an interrupted call has left, and waits for earlier captures."""

@@ -28,6 +28,7 @@ from tallystick.environment import Environment
 from tallystick.errors import ConnectionFailed, InvalidArgument, Refused
 from tallystick.errors.refusals import refused
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
+from tallystick.transport.clock_jumps import node_clock_jumped
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node
 from tallystick.transport.retry import Backoff
@@ -59,11 +60,13 @@ class MessageOutcome:
         message: The envelopes that were sent.
         outcomes: 32 bytes per envelope, as defined in ledger.proto.
         results: 16 bytes per committed record, or empty if all are OK.
+        clock_jump_left_ms: How long the node will ignore the clock that a rejected id fits, or 0.
     """
 
     message: bytes
     outcomes: bytes
     results: bytes
+    clock_jump_left_ms: int = 0
 
     @property
     def envelope_count(self) -> int:
@@ -83,7 +86,9 @@ class MessageOutcome:
             split(self.message), answers, strict=False
         ):
             envelope_id = Stored.from_bytes(envelope).envelope_id
-            if code and code < FIRST_RESULT_CODE:
+            if code == Code.ID_IN_FUTURE and self.clock_jump_left_ms:
+                yield node_clock_jumped(self.clock_jump_left_ms, envelope_id)
+            elif code and code < FIRST_RESULT_CODE:
                 yield refused(Code(code), envelope_id)
             else:
                 yield outcome_of(envelope_id, code, count, placed, results or b"")
@@ -259,7 +264,12 @@ class SubmitStream(Delivery[MessageOutcome]):
             self._backoff.reset()  # this node works
             if departure := self._departures.get(sent.future):
                 self._window.on_response(response, departure)
-            outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)
+            outcome = MessageOutcome(
+                sent.stored.envelope,
+                response.outcomes,
+                response.results,
+                response.clock_jump_left_ms,
+            )
             if outcome.ok or sent.is_single_node or self._lookup is None:
                 sent.succeed(outcome)
             else:
@@ -293,6 +303,8 @@ class SubmitStream(Delivery[MessageOutcome]):
         outcome.
         """
         unconfirmed = f"{source} rejected part of it, and no other node confirmed that"
+        if outcome.clock_jump_left_ms:
+            unconfirmed += f". {node_clock_jumped(outcome.clock_jump_left_ms).details}"
         sent.doubt = True
 
         async def confirm(envelope: bytes, verdict: Receipt | Refused) -> None:

@@ -8,7 +8,8 @@
     14 UNAVAILABLE, RPC failed          this attempt may have committed    retry; now in doubt
     no connection                       this attempt sent nothing          retry elsewhere
     1 to 7, 13                          the bytes are invalid              fail if verified locally
-    8, 9, without doubt; else 1 to 7    nothing was committed              try one other node, fail
+    8, 9, without doubt; else 1 to 7    this attempt committed nothing     try one other node, fail
+    8 because the node's clock jumped   likewise, for up to ten minutes    see `clock_jumps.py`
     10, without doubt                   not committed, and never will be   confirm with another node
     8 to 10, with doubt                 applies only to this attempt       query two nodes
 
@@ -46,6 +47,7 @@ from tallystick.errors import (
 from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
+from tallystick.transport.clock_jumps import JumpReports, node_clock_jumped
 from tallystick.transport.grpc_channels import proxy_advice
 from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
@@ -133,6 +135,7 @@ class PendingEnvelope(Generic[Outcome]):
         suspected: An unconfirmed rejection code, pending an attempt on another node.
         is_single_node: Whether there is only one node, which is then trusted.
         on_unconfirmed: Called with a receipt whose rejected records a second node must confirm.
+        clock_jump: The nodes' reports, once one of them has said that its clock has jumped.
     """
 
     stored: Sendable
@@ -148,6 +151,7 @@ class PendingEnvelope(Generic[Outcome]):
     is_single_node: bool = False
     is_at_id_limit: bool = False
     on_unconfirmed: Callable[[Receipt], None] | None = None
+    clock_jump: JumpReports | None = None
 
     def succeed(self, receipt: Outcome) -> None:
         if not self.future.done():
@@ -201,6 +205,8 @@ class PendingEnvelope(Generic[Outcome]):
             self.refuse(
                 Overloaded(self.refusal, envelope_id, message=_ID_LIMIT, advice=_ID_LIMIT_ADVICE)
             )
+        elif self.clock_jump and self.clock_jump.left_ms:
+            self.refuse(node_clock_jumped(self.clock_jump.left_ms, stored.envelope_id))
         elif self.refusal:
             self.refuse(refused(self.refusal, stored.envelope_id))
         else:
@@ -227,12 +233,16 @@ class Step:
 
 
 def apply_response(
-    batch: list[PendingEnvelope[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
+    batch: list[PendingEnvelope[Receipt]],
+    response: wire.SubmitResponse,
+    now_ns: int | None = None,
+    source: str = "",
 ) -> Step:
     """Applies a Submit response to the envelopes of its batch, and returns whether and how to
     retry.
 
     Resolves envelopes with a final outcome. `now_ns` is the Unix time of arrival, by default now.
+    `source` is the node's address, or empty if it is known only from another node's hint.
     """
     step = Step(
         retry_after_s=response.retry_after_ms / 1000,
@@ -252,7 +262,7 @@ def apply_response(
         return record_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
     for waiting, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
         if code and code < FIRST_RESULT_CODE:
-            _handle_rejection(waiting, code, step, storage_full=response.storage_full)
+            _handle_rejection(waiting, code, response, source, step)
             continue
         # A conflict that the leader finds at admission has no records in the log.
         is_unlogged = code == Code.ID_CONFLICT and not record_count
@@ -352,8 +362,38 @@ def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
     return ConnectionFailed(f"No node could be reached: {cause.rstrip('.')}.", advice=advice)
 
 
+def _record_clock_jump(
+    waiting: PendingEnvelope[Receipt], response: wire.SubmitResponse, source: str, now_ns: int
+) -> JumpReports | None:
+    """Returns all reports for an envelope if this response reports a jump of the node's clock."""
+    left_ms = response.clock_jump_left_ms
+    if left_ms or waiting.clock_jump:
+        waiting.clock_jump = waiting.clock_jump or JumpReports()
+        waiting.clock_jump.add(source, left_ms, waiting.stored.valid_until_ns - now_ns)
+    return waiting.clock_jump if left_ms else None
+
+
+def _handle_clock_jump(
+    waiting: PendingEnvelope[Receipt], jump: JumpReports, source: str, step: Step
+) -> None:
+    error = node_clock_jumped(jump.left_ms, waiting.stored.envelope_id)
+    waiting.refusal, waiting.cause = error.refusal, error.details
+    if waiting.doubt:
+        step.in_doubt.append((waiting, None))
+    elif source not in jump.outlasting:
+        step.needs_second_node = True  # so that a lying node cannot keep the envelope waiting
+    elif jump.is_confirmed:
+        waiting.fail(error)
+    else:
+        waiting.mark_unconfirmed(error, step)
+
+
 def _handle_rejection(
-    waiting: PendingEnvelope[Receipt], number: int, step: Step, *, storage_full: bool
+    waiting: PendingEnvelope[Receipt],
+    number: int,
+    response: wire.SubmitResponse,
+    source: str,
+    step: Step,
 ) -> None:
     """Handles an envelope that a node rejected without adding it to the log."""
     try:
@@ -361,8 +401,12 @@ def _handle_rejection(
     except ValueError:
         waiting.refuse(ProtocolError(f"A node returned an unknown rejection code: {number}."))
         return
+    storage_full = response.storage_full
     waiting.full_answers = waiting.full_answers + 1 if storage_full else 0
-    if storage_full and waiting.doubt:
+    jump = _record_clock_jump(waiting, response, source, step.answered_at_ns)
+    if jump and code == Code.ID_IN_FUTURE:
+        _handle_clock_jump(waiting, jump, source, step)
+    elif storage_full and waiting.doubt:
         waiting.refusal = code
         waiting.cause = FULL
         step.in_doubt.append((waiting, None))
@@ -427,7 +471,7 @@ def _storage_full(envelope_id: bytes) -> StorageFull:
         Code.OVERLOADED,
         envelope_id,
         message="The disks of the ledger's nodes are full.",
-        advice="Notify the node operators. Nothing was committed, so you can retry later.",
+        advice="Notify the node operators, and retry later.",
     )
     error.code = "STORAGE_FULL"
     return error

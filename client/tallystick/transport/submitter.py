@@ -258,7 +258,8 @@ class Submitter(Delivery[Receipt]):
                 response = await self._exchange(node, batch)
         else:
             response = await self._exchange(node, batch)
-        step = apply_response(batch, response, self._environment.now_ns())
+        witness = node.address if node.address in self._pool.witnesses else ""
+        step = apply_response(batch, response, self._environment.now_ns(), witness)
         if not drop_finished(batch):
             return step
         in_doubt = {waiting for waiting, _ in step.in_doubt}

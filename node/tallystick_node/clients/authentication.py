@@ -134,12 +134,14 @@ class Authenticator:
 
     `log_time_ns` returns the applied log time, and `clock_ns` wall-clock time. `witness` logs calls
     made with AUDIT keys; None disables that. `on_failure` is called with a failed read's error.
+    `clock_jump_ns` returns the size of a jump that `clock_ns` ignores.
     """
 
     ledger_id: LedgerId
     kernel: Kernel
     log_time_ns: Callable[[], int]
     clock_ns: Callable[[], int]
+    clock_jump_ns: Callable[[], int] = lambda: 0
     witness: AuditedCalls | None = None
     on_failure: Callable[[BaseException], None] = lambda _: None
 
@@ -153,7 +155,7 @@ class Authenticator:
         """
         try:
             parsed = ReadToken.parse(token if isinstance(token, bytes) else b"")
-            parsed.check_time(self.clock_ns())
+            self._check_time(parsed)
         except TokenError as error:
             # Released SDKs look for "token is not good" to tell this from a revoked key.
             raise UnauthenticatedError(f"the read token is not good: {error}") from error
@@ -164,6 +166,13 @@ class Authenticator:
                 "these request bytes and this ledger"
             )
         return parsed.key
+
+    def _check_time(self, token: ReadToken) -> None:
+        """During an ignored jump, either clock may be right, so a token may fit either."""
+        try:
+            token.check_time(self.clock_ns())
+        except TokenError:
+            token.check_time(self.clock_ns() + self.clock_jump_ns())
 
     def reader(self, key: PublicKey) -> Reader:
         """Looks up a key, raising UnauthenticatedError if unknown, revoked or expired."""

@@ -6,7 +6,7 @@ A node avoids an election by dropping frames. The Raft core treats that as messa
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, RaftStatus
+from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole
 
 from tallystick_node.consensus.actions import Role
 from tallystick_node.consensus.block_continuity import ChainTracker
@@ -84,25 +84,6 @@ class CampaignGuard:
     def end(self) -> None:
         """Ends a campaign, so that no votes are counted under the old membership (guard 4)."""
         self._core.step_down()
-
-
-def pick_successor(status: RaftStatus, avoid: int = 0, to: int = 0) -> int:
-    """Returns the most up-to-date active voter to transfer leadership to, or 0.
-
-    `status` must be the leader's, or the result is 0. The node `avoid` is never chosen. `to` names
-    a voter that the caller knows to be active.
-    """
-    if status.role != RaftRole.LEADER:
-        return 0
-    if to:  # not `recent_active`, which is reset as often as the caller tries
-        return to if to in status.voters and to != status.id else 0
-    # Break ties round-robin, so two reluctant nodes do not pass leadership back and forth.
-    ranked = [
-        (peer.matched, peer.id > status.id, -peer.id)
-        for peer in status.peers
-        if peer.id in status.voters and peer.id not in (status.id, avoid) and peer.recent_active
-    ]
-    return -max(ranked)[2] if ranked else 0
 
 
 def may_process(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:

@@ -7,6 +7,7 @@ Once per second, a node probes its peers (peers/health_probes.py) and evaluates 
     ... and its log has a block that they reject     wrong_clock     it does not lead
     its machine's clock has just jumped ahead        wrong_clock     it uses elapsed time
     its disk is slow, and its peers' disks are not   slow_disk       it is reluctant to lead
+    its disk is full                                 none            it yields (successors.py)
     its clock is over a year past the last block     clock_leap      it does not lead
     as leader: log time is ahead of the clocks       log_time_ahead  none: payments continue
     its directory was copied                         older_copy      it votes later (stale_replica)
@@ -47,6 +48,7 @@ from tallystick_node.consensus.stale_replica import (
     is_recreated_and_behind,
     mark_original,
 )
+from tallystick_node.consensus.successors import FullDiskTransfers
 from tallystick_node.limits import (
     ALONE_NS,
     CLOCK_LEAP_NS,
@@ -73,6 +75,8 @@ _log = structlog.get_logger(__name__)
 
 class ConsensusView(Protocol):
     """The parts of the consensus layer that `LeaderEligibility` reads and controls."""
+
+    fit_peers: frozenset[int]  # preferred as successors
 
     @property
     def role(self) -> Role:
@@ -195,6 +199,8 @@ class LeaderEligibility:
         self.preferred_leader = preferred_leader
         self._is_disk_low = is_disk_low
         self._is_fit = False
+        self._full_disk_transfers = FullDiskTransfers()
+        self._earlier_applied_index = 0  # at the end of the last round of probes
         self._reached_voters = 0
         self._preferred = PreferredLeader()
         self._preferences: dict[int, LeaderPreference] = {}  # from the current round of probes
@@ -351,6 +357,20 @@ class LeaderEligibility:
         self._act(self._transfer_leadership)
         return True
 
+    def yield_for_full_disk(self, can_append: bool) -> None:
+        """Transfers leadership if that is due. `can_append` is whether log entries still fit."""
+        candidate, transfers = self._candidate, self._full_disk_transfers
+        fit, term = candidate.fit_peers & self._other_voters, candidate.term
+        now_s = self._monotonic_s()
+
+        def transfer() -> None:
+            if target := candidate.transfer_leadership(0, transfers.target(fit)):
+                transfers.record_attempt(target, term, now_s)
+
+        is_leader = candidate.role is Role.LEADER
+        if is_leader and transfers.is_due(fit, term, now_s, can_append=can_append):
+            self._act(transfer)
+
     def change_members(self, membership: Membership) -> None:
         self._peers = membership.others(self._raft_id)
         self._voters = membership.voters
@@ -389,6 +409,7 @@ class LeaderEligibility:
             if 0 < wanted <= candidate.match_index(peer)
         }
         self._last_index = candidate.log_end[1]
+        self._earlier_applied_index = candidate.applied_index
 
     def _yield_to_preferred(self, earlier_index: int) -> None:
         """Transfers leadership to the preferred node once that node has caught up.
@@ -428,8 +449,12 @@ class LeaderEligibility:
             async with asyncio.timeout(VITALS_TIMEOUT_S):
                 answer = await ask(peer)
         except TimeoutError:
-            return
+            answer = None
         vitals = HealthProbe.decode(answer or b"")
+        if vitals and vitals.preference.is_fit and vitals.last_index >= self._earlier_applied_index:
+            self._candidate.fit_peers |= {peer}
+        else:
+            self._candidate.fit_peers -= {peer}
         if vitals is not None:
             self._unknown_to.discard(peer)
             self._preferences[peer] = vitals.preference

@@ -81,13 +81,13 @@ from tallystick_node.consensus.elections import (
     CampaignGuard,
     Timeouts,
     may_process,
-    pick_successor,
     suppressed_while_stale,
 )
 from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.sent_entries import SentEntries
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 from tallystick_node.consensus.stalled_leader import ElectionPause, StallDetector
+from tallystick_node.consensus.successors import pick_successor
 from tallystick_node.errors import NotLeaderError
 from tallystick_node.storage.row_encoding import LogEntry
 
@@ -138,6 +138,7 @@ class Consensus:
         self._stall = StallDetector(core, raft_id, patience)
         self._pause = ElectionPause(patience)
         self._is_reluctant = False
+        self.fit_peers = frozenset[int]()
         self._doubt: StaleReplicaGuard | None = None
         self._leaderless_tick = 0
         self._last_clock_alarm = (0, 0)
@@ -348,7 +349,7 @@ class Consensus:
         Raises:
             ValueError: The configuration changes by more than one node.
         """
-        successor = 0 if self._raft_id in voters else pick_successor(self._core.status())
+        successor = 0 if self._raft_id in voters else self._pick_successor()
         if successor:
             self._core.nominate(successor)
         self._core.apply_members(voters, learners)
@@ -407,11 +408,14 @@ class Consensus:
         Returns:
             The target's Raft id, or 0 if this node is not the leader or no peer is active.
         """
-        successor = pick_successor(self._core.status(), avoid, to)
+        successor = self._pick_successor(avoid, to)
         if successor:
             self._core.transfer_leader(successor)
             self._drain_ready()
         return successor
+
+    def _pick_successor(self, avoid: int = 0, to: int = 0) -> int:
+        return pick_successor(self._core.status(), self.fit_peers, avoid, to)
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         self._doubt = doubt
@@ -430,7 +434,7 @@ class Consensus:
 
         A leader asks a successor to campaign, so that it need not wait for the election timeout.
         """
-        successor = pick_successor(self._core.status())
+        successor = self._pick_successor()
         if successor:
             self._core.nominate(successor)
             self._drain_ready()

@@ -7,12 +7,12 @@ keeps serving reads and resumes writes automatically once space is available.
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final
 
 import structlog
 
-from tallystick_node.limits import DISK_CHECK_S, FULL_LEADER_S, RESERVE_STEP_BYTES
+from tallystick_node.limits import DISK_CHECK_S, RESERVE_STEP_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
 from tallystick_node.storage.disk_forecast import DiskTrend
@@ -37,15 +37,14 @@ class DiskMonitor:
         self,
         store: Store,
         metrics: NodeMetrics,
-        hand_over: Callable[[], Awaitable[bool]],
+        on_full: Callable[[bool], None],
         clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Creates the monitor. `hand_over` transfers leadership and returns whether it tried."""
+        """Each check of a full disk calls `on_full`, with whether log entries still fit."""
         self._store = store
-        self._hand_over = hand_over
+        self._on_full = on_full
         self._clock_s = clock_s
         self._said = UsageLevel.AMPLE
-        self._handed_over_s = -FULL_LEADER_S
         self.is_full = store.room.measure() >= UsageLevel.FULL
         self.trend = DiskTrend()
         metrics.register_gauge("disk_seconds_left", lambda: self.trend.forecast.left_s)
@@ -59,9 +58,7 @@ class DiskMonitor:
             await asyncio.sleep(DISK_CHECK_S)
 
     async def check_space(self) -> None:
-        """Measures free space, resizes the reserve file, and transfers leadership if the disk is
-        full.
-        """
+        """Measures free space, resizes the reserve file, and reports a full disk."""
         room = self._store.room
         before_bytes = room.free_bytes
         fill = room.measure()
@@ -76,8 +73,8 @@ class DiskMonitor:
                 room.release_reserve()
         elif not self.is_full:
             await asyncio.to_thread(room.grow_reserve)
-        elif self._clock_s() - self._handed_over_s >= FULL_LEADER_S and await self._hand_over():
-            self._handed_over_s = self._clock_s()
+        if self.is_full:
+            self._on_full(fill is not UsageLevel.OUT)
 
     async def _flush_memtables(self, lost_bytes: int) -> UsageLevel:
         """Flushes the memtables if there is room, and returns how full the disk is afterwards.

@@ -35,16 +35,14 @@ Invariants:
 import asyncio
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 import structlog
 from tallystick_core import Admission, Applied, build_block
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.envelope import HEADER
-from tallystick_ledger.ids import EnvelopeId, id_time_ns
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import AdmissionError, NotLeaderError, ProposalRefusedError
 from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation
@@ -71,6 +69,8 @@ from tallystick_node.writing.responses import (
     OUTCOME,
     Lookups,
     count_bad_signatures,
+    first_id_time_ns,
+    future_id_time_ns,
     reject_message,
     reject_untrusted,
 )
@@ -80,7 +80,6 @@ from tallystick_node.writing.verify import Verifier
 from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 
 log = structlog.get_logger(__name__)
-ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")
 
 
 class Proposer(Protocol):
@@ -121,6 +120,8 @@ class Pipeline:
         connections: The client connections' quotas and reputations.
         gives_way: Called with the time of an id that is in this node's future. Returns whether the
             node is transferring leadership because its peers would accept the id.
+        clock_jump_left_ms: Called with the time of an id. Returns how long the node will ignore a
+            jump of its clock to that time, or 0.
         storage_full: Returns whether the disk is too full for new writes.
         budget: The per-principal log quota, or None for no quota.
         all_know_rules: Returns whether all nodes support a rules version.
@@ -136,6 +137,7 @@ class Pipeline:
     leader_hint: Callable[[], LeaderHint | None]
     connections: ConnectionTable = field(default_factory=ConnectionTable)
     gives_way: Callable[[int], bool] = lambda _: False
+    clock_jump_left_ms: Callable[[int], int] = lambda _: 0
     storage_full: Callable[[], bool] = lambda: False
     budget: Budget | None = None
     all_know_rules: Callable[[int], bool] = lambda _: False
@@ -205,9 +207,9 @@ class Pipeline:
             fast_path: Allows the fast path, which may propose a small message before returning.
         """
         if not self._leading:
-            return self._count_response(
-                reject_message(message, Code.NOT_LEADER, leader=self.leader_hint())
-            )
+            response = reject_message(message, Code.NOT_LEADER, leader=self.leader_hint())
+            left_ms = self.clock_jump_left_ms(first_id_time_ns(message))
+            return self._count_response(replace(response, clock_jump_left_ms=left_ms))
         if len(message) > MAX_BLOCK_BODY_BYTES:
             return self._count_response(reject_message(message, Code.TOO_LARGE))
         if not message:
@@ -339,10 +341,12 @@ class Pipeline:
                 self.connections.mark_trusted(submission.connection)
         if submission.reply.done():
             return False
-        if submission.connection and self._is_clock_behind(admission, position):
+        future_ns = future_id_time_ns(admission, position) if submission.connection else 0
+        if future_ns and self.gives_way(future_ns):
             # None of it was ordered, so the client can resend all of it to the next leader.
             submission.reply.set_result(reject_message(submission.message, Code.NOT_LEADER))
             return False
+        submission.clock_jump_left_ms = self.clock_jump_left_ms(future_ns) if future_ns else 0
         submission.admission = admission
         submission.position = position
         submission.ordered_envelopes = ordered
@@ -393,16 +397,6 @@ class Pipeline:
         waiting_bytes = self._ready.queued_bytes(submission.payer)
         has_room = waiting_bytes + submission.weight_bytes <= MAX_SIGNER_BYTES
         return None if has_room else Code.OVERLOADED
-
-    def _is_clock_behind(self, admission: Admission, position: int) -> bool:
-        """Returns whether an id's timestamp was rejected only because this node's clock is
-        behind.
-        """
-        number = admission.codes(position)[0::2].find(Code.ID_IN_FUTURE)
-        if number < 0:
-            return False
-        envelope_id = EnvelopeId(admission.envelope(position, number)[ENVELOPE_ID])
-        return self.gives_way(id_time_ns(envelope_id))
 
     # -- ordering --------------------------------------------------------------------------------
 

@@ -116,6 +116,8 @@ class Responder:
         log_time_ns = self.log_time_ns()
         if Code.TOO_LATE in answer.outcomes[0 :: OUTCOME.size] and log_time_ns >= self.clock_ns():
             answer = replace(answer, log_time_ns=log_time_ns)
+        if submission.clock_jump_left_ms:
+            answer = replace(answer, clock_jump_left_ms=submission.clock_jump_left_ms)
         if submission.retry_after_ms:
             answer = replace(
                 answer,

@@ -19,7 +19,8 @@ from typing import Final, Protocol
 from tallystick_core import Admission
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.envelope import FORMAT_VERSION, MAGIC
+from tallystick_ledger.encoding.envelope import FORMAT_VERSION, HEADER, MAGIC
+from tallystick_ledger.ids import EnvelopeId, id_time_ns
 from tallystick_ledger.limits import (
     ENVELOPE_PREFIX_BYTES,
     MAX_RECORDS,
@@ -33,6 +34,7 @@ from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 OUTCOME: Final = struct.Struct("<HHIQQQ")
 _FRAME: Final = struct.Struct("<4sHHHHI")
 _U64: Final = struct.Struct("<Q")
+_ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")
 # Admission detects these early. The rules would return them for each record.
 _KEY_IS_OVER: Final = frozenset({Code.KEY_REVOKED, Code.KEY_EXPIRED})
 
@@ -220,6 +222,18 @@ def _equal_code_runs(codes: bytes) -> Iterator[tuple[int, int, int]]:
 def count_bad_signatures(codes: bytes) -> int:
     """Counts BAD_SIGNATURE among u16 `codes`, relying on all codes being below 256."""
     return codes[0::2].count(Code.BAD_SIGNATURE)
+
+
+def first_id_time_ns(message: bytes) -> int:
+    """Returns the time in the id of a message's first envelope, or 0 if it is cut short."""
+    is_complete = len(message) >= ENVELOPE_PREFIX_BYTES
+    return id_time_ns(EnvelopeId(message[_ENVELOPE_ID])) if is_complete else 0
+
+
+def future_id_time_ns(admission: Admission, position: int) -> int:
+    """Returns the time in a message's first id that was rejected as ID_IN_FUTURE, or 0."""
+    number = admission.codes(position)[0::2].find(Code.ID_IN_FUTURE)
+    return first_id_time_ns(admission.envelope(position, number)) if number >= 0 else 0
 
 
 def refusal_outcome(code: int) -> bytes:

@@ -23,6 +23,7 @@ class Submission:
         weight_bytes: How much of a block's capacity the message uses.
         retry_after_ms: When the client may resend the envelopes that were rejected.
         storage_full: Whether it was rejected because the disk is full.
+        clock_jump_left_ms: How long the node will ignore the clock that a rejected id fits.
         upgrades_to: The rules version that it upgrades the ledger to, or 0.
         changes_members: Whether it contains a membership change.
         abandoned: Whether the client has disconnected, so that ordering can be skipped.
@@ -42,6 +43,7 @@ class Submission:
     weight_bytes: int = 0
     retry_after_ms: int = 0
     storage_full: bool = False
+    clock_jump_left_ms: int = 0
     ordered_envelopes: int = 0
     ordered_records: int = 0
     upgrades_to: int = 0

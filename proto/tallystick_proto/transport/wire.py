@@ -71,6 +71,7 @@ class SubmitResponse:
         leader: The leader's id and address, if known.
         log_time_ns: The time to use for new ids if log time is ahead of the clocks, otherwise 0.
         storage_full: Whether OVERLOADED was caused by a full disk.
+        clock_jump_left_ms: How long the node will ignore the clock that a rejected id fits, or 0.
     """
 
     outcomes: bytes
@@ -79,6 +80,7 @@ class SubmitResponse:
     leader: LeaderHint | None = None
     log_time_ns: int = 0
     storage_full: bool = False
+    clock_jump_left_ms: int = 0
 
 
 def encode_submit_request(envelopes: bytes) -> bytes:
@@ -106,6 +108,8 @@ def encode_submit_response(response: SubmitResponse) -> bytes:
         encoded += b"\x28" + _encode_varint(response.log_time_ns)
     if response.storage_full:
         encoded += b"\x30\x01"
+    if response.clock_jump_left_ms:
+        encoded += b"\x38" + _encode_varint(response.clock_jump_left_ms & _U32_MASK)
     return encoded
 
 
@@ -114,7 +118,7 @@ def decode_submit_response(message: bytes) -> SubmitResponse:
     if 1 < len(message) <= 2 + 0x7F and message[:2] == bytes((1 << 3 | _BYTES, len(message) - 2)):
         return SubmitResponse(bytes(message[2:]))  # fast path: a few outcomes and no other field
     outcomes = results = b""
-    retry_after_ms = log_time_ns = 0
+    retry_after_ms = log_time_ns = clock_jump_left_ms = 0
     leader: LeaderHint | None = None
     storage_full = False
     for number, value in _parse_fields(message):
@@ -130,7 +134,11 @@ def decode_submit_response(message: bytes) -> SubmitResponse:
             log_time_ns = _as_int(value)
         elif number == 6:
             storage_full = bool(_as_int(value))
-    return SubmitResponse(outcomes, results, retry_after_ms, leader, log_time_ns, storage_full)
+        elif number == 7:
+            clock_jump_left_ms = _as_int(value) & _U32_MASK
+    return SubmitResponse(
+        outcomes, results, retry_after_ms, leader, log_time_ns, storage_full, clock_jump_left_ms
+    )
 
 
 def _encode_hint(hint: LeaderHint) -> bytes:

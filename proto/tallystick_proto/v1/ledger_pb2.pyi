@@ -14,20 +14,22 @@ class SubmitRequest(_message.Message):
     def __init__(self, envelopes: _Optional[bytes] = ...) -> None: ...
 
 class SubmitResponse(_message.Message):
-    __slots__ = ("outcomes", "results", "retry_after_ms", "leader", "log_time_ns", "storage_full")
+    __slots__ = ("outcomes", "results", "retry_after_ms", "leader", "log_time_ns", "storage_full", "clock_jump_left_ms")
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     LOG_TIME_NS_FIELD_NUMBER: _ClassVar[int]
     STORAGE_FULL_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_JUMP_LEFT_MS_FIELD_NUMBER: _ClassVar[int]
     outcomes: bytes
     results: bytes
     retry_after_ms: int
     leader: LeaderHint
     log_time_ns: int
     storage_full: bool
-    def __init__(self, outcomes: _Optional[bytes] = ..., results: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., leader: _Optional[_Union[LeaderHint, _Mapping]] = ..., log_time_ns: _Optional[int] = ..., storage_full: _Optional[bool] = ...) -> None: ...
+    clock_jump_left_ms: int
+    def __init__(self, outcomes: _Optional[bytes] = ..., results: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., leader: _Optional[_Union[LeaderHint, _Mapping]] = ..., log_time_ns: _Optional[int] = ..., storage_full: _Optional[bool] = ..., clock_jump_left_ms: _Optional[int] = ...) -> None: ...
 
 class LeaderHint(_message.Message):
     __slots__ = ("raft_id", "address")

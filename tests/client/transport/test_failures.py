@@ -175,6 +175,21 @@ async def test_full_disks_raise_storage_full_promptly(market: Market) -> None:
     assert await balance(market) == 1
 
 
+async def test_a_failed_capture_says_that_it_may_still_be_charged(market: Market) -> None:
+    manners = market.cluster.nodes[0].manners
+    async with market.new_client() as client:
+        hold = await client.holds.reserve(
+            market.payer_account, market.payee_account, 10, payee=market.payee
+        )
+        await hold.observe(7)
+        manners.extend([Manner.STORAGE_FULL] * 1000)
+        with pytest.raises(errors.StorageFull, match="may still be charged") as caught:
+            await hold.end()
+        assert "Nothing was committed" not in str(caught.value)
+        manners.clear()
+    assert await balance(market) == 7
+
+
 async def test_storage_full_on_retry_does_not_hide_a_committed_payment(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.DROP_ANSWER] + [Manner.STORAGE_FULL] * 1000)

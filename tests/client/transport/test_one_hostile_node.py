@@ -84,6 +84,8 @@ async def was_paid(market: Market, unknown: OutcomeUnknown) -> bool:
 LIES = {code.name: refusal(code) for code in Code if 0 < code < 64} | {
     "TOO_LATE, a year ahead": refusal(Code.TOO_LATE, log_time_ns=2 * 10**18),
     "full": refusal(Code.OVERLOADED, storage_full=True),
+    "its clock has jumped": refusal(Code.ID_IN_FUTURE, clock_jump_left_ms=500_000),
+    "its jump ends soon": refusal(Code.ID_IN_FUTURE, clock_jump_left_ms=1),
     "the day is used up": refusal(Code.OVERLOADED, retry_after_ms=7_200_000),
     "INSUFFICIENT_FUNDS": ordered_in_vain(Code.INSUFFICIENT_FUNDS),
     "KEY_REVOKED": ordered_in_vain(Code.KEY_REVOKED, sequence=0),

@@ -20,6 +20,7 @@ responses = st.builds(
     st.none() | hints,
     st.integers(0, 2**64 - 1),
     st.booleans(),
+    st.integers(0, 2**32 - 1),
 )
 
 
@@ -46,6 +47,7 @@ def test_response_encoding_matches_protobuf(response: wire.SubmitResponse) -> No
         retry_after_ms=response.retry_after_ms,
         log_time_ns=response.log_time_ns,
         storage_full=response.storage_full,
+        clock_jump_left_ms=response.clock_jump_left_ms,
     )
     if response.leader is not None:
         message.leader.SetInParent()
@@ -83,6 +85,7 @@ def test_arbitrary_bytes_are_decoded_as_protobuf_does_or_refused(message: bytes)
     assert decoded.retry_after_ms == expected.retry_after_ms
     assert decoded.log_time_ns == expected.log_time_ns
     assert decoded.storage_full == expected.storage_full
+    assert decoded.clock_jump_left_ms == expected.clock_jump_left_ms
 
 
 def test_unknown_fields_are_skipped() -> None:

@@ -155,6 +155,7 @@ class Judged:
         self.monotonic_s = 0.0  # the probes in `heard` are fresh
         self.role, self.term, self.leader_id = Role.LEADER, 7, 1
         self.uncommitted_entries = 0
+        self.fit_peers = frozenset()
         self.sits_out_elections = False
         self.tip = ChainTip(9, NOW_NS - SECOND_NS)
         self.log_end = self.applied_end = log_end

@@ -23,7 +23,7 @@ def test_only_a_stall_without_a_successor_has_a_short_pause(stalls, has_successo
 
 
 def test_stepped_down_leader_is_reelected_without_successor(monkeypatch) -> None:
-    monkeypatch.setattr(raft_driver, "pick_successor", lambda _: 0)
+    monkeypatch.setattr(raft_driver, "pick_successor", lambda *_: 0)
     net = Net()
     leader = net.elect()
     for shell in net.others(leader):

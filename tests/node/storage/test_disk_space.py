@@ -42,17 +42,10 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> Disk:
     return disk
 
 
-async def test_filling_disk_warns_rejects_transfers_leadership_and_recovers(
-    tmp_path: Path, disk: Disk
-) -> None:
+async def test_filling_disk_warns_rejects_reports_and_recovers(tmp_path: Path, disk: Disk) -> None:
     store = new_store(tmp_path)
-    handed_over, now_s = [], 0.0
-
-    async def hand_over() -> bool:
-        handed_over.append(now_s)
-        return len(handed_over) > 1  # not yet the leader on the first call
-
-    watch = DiskMonitor(store, NodeMetrics(), hand_over, clock_s=lambda: now_s)
+    can_append = []
+    watch = DiskMonitor(store, NodeMetrics(), can_append.append)
     with capture_logs() as logs:
         for free, is_full in ((100, False), (2.5, False), (0.9, True), (0.9, True), (2.5, False)):
             disk.free = int(free * GIB)
@@ -63,14 +56,12 @@ async def test_filling_disk_warns_rejects_transfers_leadership_and_recovers(
         "the disk is full: the node rejects new writes",
         "the disk has room again: the node accepts writes",
     ]
-    assert handed_over == [0.0, 0.0]  # only once as leader: the others may be full too
-    disk.free, now_s = GIB // 2, 61.0
-    await watch.check_space()
+    assert can_append == [True, True]
     disk.free = GIB // 8
     with capture_logs() as logs:
         await watch.check_space()
     assert logs[0]["event"] == "the disk has no room: the node falls behind its leader"
-    assert handed_over == [0.0, 0.0, 61.0]
+    assert can_append == [True, True, False]
     store.close()
 
 
@@ -90,7 +81,7 @@ async def test_reserved_space_allows_flush_when_disk_fills_externally(
 ) -> None:
     """Flushing the data in memory needs the reserved space."""
     store = new_store(tmp_path)
-    watch = DiskMonitor(store, NodeMetrics(), lambda: asyncio.sleep(0, result=False))
+    watch = DiskMonitor(store, NodeMetrics(), lambda _: None)
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
     await watch.check_space()
     reserve = tmp_path / RESERVE_FILE

@@ -11,7 +11,7 @@ from tests.simulator.scenes import answers, disks, elections, restores
 from tallystick_node.backups import final_backup, restore
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.persist import Persister
-from tallystick_node.consensus.replica import Replica
+from tallystick_node.consensus.successors import FullDiskTransfers
 from tallystick_node.storage import RecoveredState, Store, log
 from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import DiskSpace
@@ -81,10 +81,20 @@ def followers_do_not_look_for_room(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="was refused: ", scene=disks.a_leader_has_no_room)
 def a_full_leader_keeps_the_lead(patch: pytest.MonkeyPatch) -> None:
-    async def stay(_: Replica) -> bool:
-        return False
+    patch.setattr(FullDiskTransfers, "is_due", lambda *_, **__: False)
 
-    patch.setattr(Replica, "transfer_leadership", stay)
+
+@planted(says="was refused: ", scene=disks.a_full_node_leads_again)
+def a_full_leader_ignores_fit_peers(patch: pytest.MonkeyPatch) -> None:
+    is_due = FullDiskTransfers.is_due
+    patch.setattr(
+        FullDiskTransfers, "is_due", lambda own, _, *rest, **named: is_due(own, (), *rest, **named)
+    )
+
+
+@planted(says="was refused: ", scene=disks.a_leader_loses_all_room_at_once)
+def a_leader_that_cannot_append_keeps_the_lead(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(FullDiskTransfers, "is_due", lambda *_, can_append: can_append)
 
 
 @planted(says="cannot start", scene=elections.nodes_restart_in_turn)

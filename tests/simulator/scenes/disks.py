@@ -94,6 +94,29 @@ async def a_leader_has_no_room(simulation: Simulation) -> None:
     await simulation.customers.pay_within(2.0)
 
 
+async def a_full_node_leads_again(simulation: Simulation) -> None:
+    """A full node is made leader right after it handed over, and hands over again at once."""
+    full = await simulation.leader()
+    await simulation.sleep(5.0)  # a node reports being fit only some seconds after its start
+    await a_leader_has_no_room(simulation)
+    leader = await simulation.leader()
+    replica, raft_id = leader.running.replica, full.running.config.raft_id
+    leader.do(
+        lambda: replica._feed_input(lambda: replica._consensus.transfer_leadership(0, raft_id))
+    )
+    await simulation.sleep(1.0)
+    await simulation.customers.pay_within(2.0)
+
+
+async def a_leader_loses_all_room_at_once(simulation: Simulation) -> None:
+    """Another program takes the last byte of the leader's disk between two checks."""
+    leader = await simulation.leader()
+    await simulation.sleep(5.0)
+    leader.disk.others_bytes = SIZE_BYTES - leader.disk.used_bytes - 2_000
+    await simulation.sleep(1.0)
+    await simulation.customers.pay_within(2.0)
+
+
 async def power_fails_behind_a_checkpoint(simulation: Simulation) -> None:
     """Restarting from a snapshot does not rewrite earlier rows, so they must be durable first."""
     leader = await simulation.leader()
