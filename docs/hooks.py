@@ -1,8 +1,8 @@
 """MkDocs hooks that assemble the site's pages before `make docs` builds it.
 
 The Markdown files are written to be read in the repository, so some link to files outside `docs/`.
-Those that are pages go under `repository/`; a link to any other file becomes plain text. A line
-`<!-- generated: NAME -->` is replaced with a reference that is generated from the code.
+Pages and pictures among those go under `repository/`; a link to any other file becomes plain text.
+A line `<!-- generated: NAME -->` is replaced with a reference that is generated from the code.
 """
 
 import inspect
@@ -23,6 +23,7 @@ _DOCS: Final = Path(__file__).resolve().parent
 _ROOT: Final = _DOCS.parent
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?![a-z]+:|#)([^)#\s]+)(#[^)\s]*)?\)")
 _MARKER: Final = re.compile(r"^<!-- generated: (\w+) -->$", re.MULTILINE)
+_PICTURE_SUFFIXES: Final = (".png", ".svg")
 _CLIENTS: Final = ("AsyncClient", "Client")
 # Search ranks by title, so class names and design records would otherwise outrank the guides.
 _LOW_RANK_PAGES: Final = ("internals/", "reference/python-", "repository/")
@@ -30,15 +31,18 @@ _LOW_RANK_BOOST: Final = 0.2
 
 
 def on_pre_build(config: Mapping[str, Any]) -> None:
-    """Copies every page, and every page that one links to, into the site's source folder."""
+    """Copies every page, and the pages and pictures it links to, into the site's source folder."""
     target = Path(config["docs_dir"])
     shutil.rmtree(target)
-    pages = sorted(_DOCS.rglob("*.md"))
-    for page in pages:  # grows while it is read
-        text = _relink(page, pages)
-        text = _MARKER.sub(lambda marker: "\n".join(_GENERATORS[marker[1]]()), text)
-        path = target / _site_path(page)
+    files = sorted(_DOCS.rglob("*.md"))
+    for file in files:  # grows while it is read
+        path = target / _site_path(file)
         path.parent.mkdir(parents=True, exist_ok=True)
+        if file.suffix in _PICTURE_SUFFIXES:
+            shutil.copyfile(file, path)
+            continue
+        text = _relink(file, files)
+        text = _MARKER.sub(lambda marker: "\n".join(_GENERATORS[marker[1]]()), text)
         path.write_text(text, encoding="utf-8")
 
 
@@ -55,17 +59,17 @@ def _site_path(page: Path) -> Path:
     return "repository" / page.relative_to(_ROOT)
 
 
-def _relink(page: Path, pages: list[Path]) -> str:
-    """Returns the page with links for the site, and adds the pages it links to to `pages`."""
+def _relink(page: Path, files: list[Path]) -> str:
+    """Returns the page with links for the site, and adds linked pages and pictures to `files`."""
 
     def replace(link: re.Match[str]) -> str:
         path = (page.parent / link[2]).resolve()
         if not path.exists():
             return link[0]  # MkDocs reports it
-        if path.suffix != ".md":
+        if path.suffix not in {".md", *_PICTURE_SUFFIXES}:
             return link[1]
-        if path not in pages:
-            pages.append(path)
+        if path not in files:
+            files.append(path)
         relative = os.path.relpath(_site_path(path), _site_path(page).parent)
         return f"[{link[1]}]({relative}{link[3] or ''})"
 
