@@ -393,6 +393,12 @@ bench:  # measures what a wheel would install
 	@$(MAKE) build CARGO_PROFILE=release
 	@$(BIN)/tallystick bench $(BENCH)
 
+# Redraws the plot of docs/benchmarks.md. Run it on an idle machine.
+.PHONY: plot
+plot:
+	@$(MAKE) bench BENCH='--profile callers --sweep --seconds 4 --out .build/sweep'
+	@cp .build/sweep/sweep-callers.svg docs/latency.svg
+
 .PHONY: locust
 locust: build
 	@$(BIN)/python -m tallystick_loadtests.swarm run $(LOCUST)

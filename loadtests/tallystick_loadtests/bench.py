@@ -159,7 +159,7 @@ def _sweep(settings: Settings, directory: Path, out: Path, screen: Screen, *, as
     if as_json:
         typer.echo(json.dumps(asdict(found)))
     else:
-        typer.echo(f"wrote {' and '.join(map(str, paths))}")
+        typer.echo(f"wrote {', '.join(map(str, paths))}")
     return found.lost
 
 

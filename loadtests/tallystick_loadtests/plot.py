@@ -48,5 +48,5 @@ def plot_sweep(content: dict[str, Any], path: Path) -> None:
     )
     axes.grid(visible=True, alpha=0.25)
     axes.legend(loc="upper left")
-    figure.savefig(path, dpi=110)
+    figure.savefig(path, dpi=110, facecolor="white", metadata={"Date": None})
     plt.close(figure)

@@ -101,10 +101,11 @@ def _point(step: RawMeasurement, offered_per_s: float | None) -> RateMeasurement
 
 
 def write_sweep(found: Sweep, directory: Path) -> list[Path]:
-    """Writes a sweep as JSON and as a PNG plot, and returns both paths."""
+    """Writes a sweep as JSON and as a plot in PNG and SVG, and returns the paths."""
     directory.mkdir(parents=True, exist_ok=True)
     data = directory / f"sweep-{found.profile}.json"
     data.write_text(json.dumps(asdict(found), indent=1) + "\n")
-    picture = data.with_suffix(".png")
-    plot_sweep(json.loads(data.read_text()), picture)
-    return [data, picture]
+    pictures = [data.with_suffix(".png"), data.with_suffix(".svg")]
+    for picture in pictures:
+        plot_sweep(json.loads(data.read_text()), picture)
+    return [data, *pictures]
