@@ -20,7 +20,7 @@ DOCUMENTS = (
     "cluster/**/*.md",
     "tests/**/README.md",
 )
-LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
+LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.MULTILINE | re.DOTALL)
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 DECISION = re.compile(r"^\d{4}-[a-z0-9-]+\.md$")
@@ -71,6 +71,10 @@ def test_docs_have_no_broken_hyperlinks(repository_root: Path) -> None:
     assert not broken, "\n".join(broken)
 
 
+def test_readme_stays_short(repository_root: Path) -> None:
+    assert len((repository_root / "README.md").read_text(encoding="utf-8").splitlines()) <= 150
+
+
 def test_runbooks_of_released_alerts_exist(repository_root: Path) -> None:
     anchors = _anchors(repository_root / "docs/operations/monitoring.md")
     assert set(RELEASED_RUNBOOKS.split()) <= anchors
@@ -95,11 +99,12 @@ def test_broken_hyperlink_is_detected(tmp_path: Path) -> None:
     (tmp_path / "b.md").write_text("# One two\n")
     document = tmp_path / "a.md"
     good = "[x](b.md) [x](b.md#one-two) [x](https://example.org/) `[x](c.md)`\n"
-    document.write_text(good + "[x](c.md) [x](b.md#three) [x](../a.md)\n")
+    document.write_text(good + "[x](c.md) [x](b.md#three) [x](../a.md) ![x](d.svg)\n")
     assert [link.split()[1] for link in _broken_links(tmp_path, document)] == [
         "c.md",
         "b.md#three",
         "../a.md",
+        "d.svg",
     ]
 
 
