@@ -177,7 +177,11 @@ def _check_faults(prometheus: Prometheus, nodes: Nodes, back_up: tuple[object, .
         def others() -> set[tuple[str, str]]:
             return {each for each in prometheus.firing() if each[0] not in side_effects}
 
-        until(lambda: others() == set(expected), f"only {expected} fire")
+        try:
+            until(lambda: others() == set(expected), f"only {expected} fire")
+        except AssertionError as error:
+            error.add_note(f"firing: {others()}")
+            raise
 
     # The gateway has stopped, and a node that is alone for long enough raises an alarm.
     side_effects = {"GatewayDown", "Alarm", "DiskFilling"}
