@@ -65,7 +65,7 @@ class SimMachine:
     def clock_jump_ns(self) -> int:
         return 0
 
-    def clock_jump_left_ms(self, id_time_ns: int) -> int:
+    def clock_jump_left_ms(self, _: int) -> int:
         return 0
 
     def monotonic_s(self) -> float:

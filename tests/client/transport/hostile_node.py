@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest_asyncio
 from tests.client.conftest import Market, populate
-from tests.client.fake_node import Context, FakeCluster, FakeNode
+from tests.client.fake_node import Context, FakeCluster, FakeNode, _split
 
+from tallystick.results import OUTCOME
+from tallystick_ledger.codes import Code
 from tallystick_node.errors import DeniedError
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -61,6 +63,13 @@ async def market() -> AsyncIterator[Market]:
         # a client that contacts the liar first
         async with made.client, made.new_client() as made.client:
             yield made
+
+
+def refusal(code: Code, **more: Any) -> Callable[[bytes], wire.SubmitResponse]:
+    def answer(message: bytes) -> wire.SubmitResponse:
+        return wire.SubmitResponse(OUTCOME.pack(code, 0, 0, 0, 0) * len(_split(message)[0]), **more)
+
+    return answer
 
 
 def liar(market: Market) -> Liar:

@@ -1,7 +1,7 @@
-"""What a payer is told while nodes ignore a jump of their clocks."""
+"""The errors that a payer gets while nodes ignore a jump of their clocks."""
 
 import pytest
-from tests.client.transport.test_one_hostile_node import refusal
+from tests.client.transport.hostile_node import refusal
 
 from tallystick import InvalidEnvelope, NodeClockJumped, OutcomeUnknown
 from tallystick.transport.clock_jumps import JumpReports

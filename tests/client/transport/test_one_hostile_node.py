@@ -12,9 +12,8 @@ from typing import Any
 
 import pytest
 from tests.client.conftest import Market
-from tests.client.fake_node import _split
 from tests.client.relay import Relay
-from tests.client.transport.hostile_node import liar, market
+from tests.client.transport.hostile_node import liar, market, refusal
 
 from tallystick import (
     OutcomeUnknown,
@@ -38,13 +37,6 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 __all__ = ["market"]  # fixtures
 
 YEAR_NS = 399 * 86_400 * 10**9
-
-
-def refusal(code: Code, **more: Any) -> Callable[[bytes], wire.SubmitResponse]:
-    def answer(message: bytes) -> wire.SubmitResponse:
-        return wire.SubmitResponse(OUTCOME.pack(code, 0, 0, 0, 0) * len(_split(message)[0]), **more)
-
-    return answer
 
 
 def ordered_in_vain(code: Code, sequence: int = 7) -> Callable[[bytes], wire.SubmitResponse]:
