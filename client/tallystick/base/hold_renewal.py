@@ -87,6 +87,11 @@ class HoldRenewer:
         if schedule := self._holds.get(hold):
             schedule.is_renewed = False
 
+    def capture_again(self, hold: RenewableHold) -> None:
+        """Ensures another attempt after a failed capture, unless the client is closing."""
+        if hold in self._holds:
+            self.record_use(hold)
+
     def forget(self, hold: RenewableHold) -> None:
         self._holds.pop(hold, None)
         self._due_at_s.pop(hold, None)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tallystick_ledger.limits import RECORD_BYTES
-from tallystick_ledger.records import Flags, Kind, Raw, Record, decode, head_fields
+from tallystick_ledger.records import Flags, Kind, Raw, Record, Reserve, decode, head_fields
 
 _KIND_AND_FLAGS: Final = struct.Struct("<HH124x")
 # These kinds state a total or end a hold, so a repeat pays nothing. A CONT belongs to its head.
@@ -28,6 +28,12 @@ def head_indexes(records: bytes) -> Sequence[int]:
         return range(len(high_bytes))
     rows = enumerate(_KIND_AND_FLAGS.iter_unpack(records))
     return [index for index, (kind, _) in rows if kind != _CONT]
+
+
+def places_only_holds(records: bytes) -> bool:
+    """Whether all records place holds. A hold for another ledger counts as a payment."""
+    heads = (record_at(records, index) for index in head_indexes(records))
+    return all(isinstance(head, Reserve) and head.destination is None for head in heads)
 
 
 def can_repeat(records: bytes) -> bool:

@@ -5,7 +5,7 @@
     ├── InvalidArgument (ValueError)  invalid argument: nothing was sent
     │   └── InvalidVoucher, InvalidQuote
     ├── LookupFailed (LookupError)    an object does not exist, or the key may not read it
-    ├── ConnectionFailed              no node was reachable: nothing was committed or read
+    ├── ConnectionFailed              no node was reachable: this request had no effect
     │   └── ArchiveUnavailable        the read needs old log, and the archive is unreachable
     ├── AccessDenied                  not authenticated or not authorized
     ├── ProtocolError                 a node's response violates the protocol

@@ -127,7 +127,7 @@ class InvalidQuote(InvalidArgument):
 
 
 class ConnectionFailed(TallystickError):  # noqa: N818 - a public name
-    """No node was reachable before the deadline. Nothing was committed or read."""
+    """No node was reachable before the deadline. This request had no effect."""
 
     code = "CONNECTION_FAILED"
     summary = "Payments are not available at the moment."

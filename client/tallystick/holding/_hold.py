@@ -513,11 +513,15 @@ class Hold:
         return self._capture_receipt
 
     def _on_end_failed(self, error: Exception) -> None:
-        if self._renewer is not None:
-            self._renewer.stop_renewing(self)
-            is_unpaid = self._observed > self._captured
-            if is_unpaid and isinstance(error, TallystickError) and error.retryable:
-                error.advice = _CAPTURED_LATER
+        """Schedules another capture if that may succeed, and says so in the error."""
+        if self._renewer is None:
+            return
+        self._renewer.stop_renewing(self)
+        is_unpaid = self._observed > self._captured or self._unpriced_usage is not None
+        if is_unpaid and isinstance(error, TallystickError) and error.retryable:
+            self._renewer.capture_again(self)
+            if _CAPTURED_LATER not in error.advice:  # one envelope's captures share their error
+                error.advice = f"{error.advice} {_CAPTURED_LATER}"
 
     async def _catch_up(self) -> None:
         """Prices the usage that an interrupted call has left, and waits for earlier captures."""

@@ -1,8 +1,10 @@
 """Interprets ID_IN_FUTURE from a node that ignores a jump of its clock to the payer's time.
 
 If the node will accept its new time before the envelope expires, the SDK keeps resending it.
-Otherwise the envelope fails at once. Followers accept no block from their future, so the rejection
-is confirmed if a second node also ignores the jump for longer than the envelope lives.
+Otherwise the envelope fails at once. No node can confirm that rejection, because log time has not
+passed the envelope's expiry. So the error is also an `OutcomeUnknown`, and a payment is retryable
+only with an idempotency key. A hold pays nothing by itself, so it is also retryable if a second
+node reports the jump.
 """
 
 import math
@@ -20,7 +22,7 @@ class JumpReports:
     """What nodes have said about their clocks, in their responses to one envelope.
 
     Attributes:
-        left_ms: The time left according to the latest response, or 0 if it reported no jump.
+        left_ms: The time left according to the latest ID_IN_FUTURE, or 0 before one.
         outlasting: The addresses of the nodes that will ignore the jump until the envelope expires.
     """
 
@@ -28,7 +30,6 @@ class JumpReports:
     outlasting: set[str] = field(default_factory=set)
 
     def add(self, source: str, left_ms: int, valid_for_ns: int) -> None:
-        self.left_ms = left_ms
         # The payer's clock may be a little ahead of the node's.
         if left_ms and left_ms * 1_000_000 > valid_for_ns + MAX_ID_AHEAD_NS:
             self.outlasting.add(source)

@@ -30,6 +30,7 @@ from typing import Final, Generic, Protocol, TypeGuard, TypeVar
 import grpc
 import grpc.aio
 
+from tallystick.building.encoded_records import places_only_holds
 from tallystick.building.envelopes import Sendable, is_broken
 from tallystick.environment import MACHINE
 from tallystick.errors import (
@@ -53,6 +54,7 @@ from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.ids import NS_PER_S
+from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
 from tallystick_proto.transport import wire
 
 Outcome = TypeVar("Outcome")
@@ -382,8 +384,10 @@ def _handle_clock_jump(
         step.in_doubt.append((waiting, None))
     elif source not in jump.outlasting:
         step.needs_second_node = True  # so that a lying node cannot keep the envelope waiting
-    elif jump.is_confirmed:
-        waiting.fail(error)
+    elif jump.is_confirmed and places_only_holds(waiting.stored.envelope[ENVELOPE_PREFIX_BYTES:]):
+        unknown = as_outcome_unknown(error, waiting.stored)
+        unknown.retryable, unknown.advice = True, error.advice
+        waiting.fail(unknown)
     else:
         waiting.mark_unconfirmed(error, step)
 
@@ -405,6 +409,7 @@ def _handle_rejection(
     waiting.full_answers = waiting.full_answers + 1 if storage_full else 0
     jump = _record_clock_jump(waiting, response, source, step.answered_at_ns)
     if jump and code == Code.ID_IN_FUTURE:
+        jump.left_ms = response.clock_jump_left_ms
         _handle_clock_jump(waiting, jump, source, step)
     elif storage_full and waiting.doubt:
         waiting.refusal = code

@@ -360,15 +360,18 @@ class LeaderEligibility:
     def yield_for_full_disk(self, can_append: bool) -> None:
         """Transfers leadership if that is due. `can_append` is whether log entries still fit."""
         candidate, transfers = self._candidate, self._full_disk_transfers
-        fit, term = candidate.fit_peers & self._other_voters, candidate.term
-        now_s = self._monotonic_s()
+        term, now_s = candidate.term, self._monotonic_s()
+        # If this node cannot even follow, a successor needs a majority without it.
+        needed = 1 if can_append else len(self._voters) // 2 + 1
+        has_fit = len(candidate.fit_peers & self._other_voters) >= needed
 
         def transfer() -> None:
-            if target := candidate.transfer_leadership(0, transfers.target(fit)):
+            avoid = transfers.failed_target(term)
+            if target := candidate.transfer_leadership(avoid) or candidate.transfer_leadership():
                 transfers.record_attempt(target, term, now_s)
 
         is_leader = candidate.role is Role.LEADER
-        if is_leader and transfers.is_due(fit, term, now_s, can_append=can_append):
+        if is_leader and transfers.is_due(term, now_s, has_fit_successor=has_fit):
             self._act(transfer)
 
     def change_members(self, membership: Membership) -> None:

@@ -22,11 +22,13 @@ def pick_successor(status: RaftStatus, fit: Collection[int], avoid: int = 0, to:
         return 0
     if to:  # not `recent_active`, which is reset as often as the caller tries
         return to if to in status.voters and to != status.id else 0
-    # Break ties round-robin, so two reluctant nodes do not pass leadership back and forth.
+    # A fit peer has just answered a probe, even if a reset has cleared its `recent_active`.
+    # Ties go round-robin, so two reluctant nodes do not pass leadership back and forth.
     ranked = [
-        (peer.id in fit, peer.matched, peer.id > status.id, -peer.id)
+        (peer.id in fit, peer.recent_active, peer.matched, peer.id > status.id, -peer.id)
         for peer in status.peers
-        if peer.id in status.voters and peer.id not in (status.id, avoid) and peer.recent_active
+        if peer.id in status.voters and peer.id not in (status.id, avoid)
+        if peer.recent_active or peer.id in fit
     ]
     return -max(ranked)[-1] if ranked else 0
 
@@ -34,28 +36,23 @@ def pick_successor(status: RaftStatus, fit: Collection[int], avoid: int = 0, to:
 class FullDiskTransfers:
     """Decides when a leader with a full disk transfers leadership.
 
-    Fit peers are tried at once and in turn, because one may be lying. Without one, all disks may be
-    full, and each transfer interrupts reads. So the leader then tries once in `FULL_LEADER_S`.
+    It does so at once if a peer is fit. Otherwise all disks may be full, and each transfer
+    interrupts reads, so it tries once in `FULL_LEADER_S`.
     """
 
     def __init__(self) -> None:
         self._last_target = self._last_term = 0
         self._last_attempt_s = -math.inf
 
-    def is_due(self, fit: Collection[int], term: int, now_s: float, *, can_append: bool) -> bool:
-        """Returns whether to start a transfer now.
-
-        A leader that cannot append keeps the lead unless a peer is fit. A successor that cannot
-        either would never commit its term's first entry, and so would serve no reads.
-        """
+    def is_due(self, term: int, now_s: float, *, has_fit_successor: bool) -> bool:
         waited_s = now_s - self._last_attempt_s
-        if fit:
+        if has_fit_successor:
             return term != self._last_term or waited_s >= TRANSFER_TIMEOUT_S
-        return can_append and waited_s >= FULL_LEADER_S
+        return waited_s >= FULL_LEADER_S
 
-    def target(self, fit: Collection[int]) -> int:
-        """Returns the next fit peer, or 0 for any voter."""
-        return min(fit, key=lambda peer: (peer <= self._last_target, peer), default=0)
+    def failed_target(self, term: int) -> int:
+        """Returns the peer that has just failed to take over, and so may be lying, or 0."""
+        return self._last_target if term == self._last_term else 0
 
     def record_attempt(self, target: int, term: int, now_s: float) -> None:
         self._last_target, self._last_term, self._last_attempt_s = target, term, now_s

@@ -183,8 +183,11 @@ async def test_a_failed_capture_says_that_it_may_still_be_charged(market: Market
         )
         await hold.observe(7)
         manners.extend([Manner.STORAGE_FULL] * 1000)
-        with pytest.raises(errors.StorageFull, match="may still be charged") as caught:
+        timers = client._connection.holds.renewer._due_at_s
+        timers.clear()  # as after the capture shortly before the hold's expiry
+        with pytest.raises(errors.StorageFull, match=r"operators.*may still be charged") as caught:
             await hold.end()
+        assert hold in timers
         assert "Nothing was committed" not in str(caught.value)
         manners.clear()
     assert await balance(market) == 7

@@ -255,6 +255,19 @@ def test_leader_with_slow_disk_transfers_leadership_to_faster_peer() -> None:
         assert (node.done, node.kinds) == ([], [])
 
 
+@pytest.mark.parametrize(
+    ("fit", "can_append", "every_s"),
+    [({2}, True, 2), ({2, 3}, False, 2), ((), True, 60), ((), False, 60), ({2}, False, 60)],
+)
+def test_a_full_leader_retries_soon_only_if_fit_peers_could_commit(fit, can_append, every_s):
+    node = Judged(heard(0, 0))
+    node.fit_peers = frozenset(fit)
+    for node.monotonic_s in range(120):
+        node.fitness.yield_for_full_disk(can_append)
+    assert len(node.done) == 120 // every_s
+    assert node.done[:2] == ["hands over", "hands over, not to 2"], "node 2 may be lying"
+
+
 def test_huge_clock_leap_blocks_leadership_unless_operator_allows() -> None:
     """Nodes on one machine share a clock, so the peers agree with the wrong time."""
     off_s = CLOCK_LEAP_NS / SECOND_NS + 1

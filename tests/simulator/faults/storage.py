@@ -88,13 +88,8 @@ def a_full_leader_keeps_the_lead(patch: pytest.MonkeyPatch) -> None:
 def a_full_leader_ignores_fit_peers(patch: pytest.MonkeyPatch) -> None:
     is_due = FullDiskTransfers.is_due
     patch.setattr(
-        FullDiskTransfers, "is_due", lambda own, _, *rest, **named: is_due(own, (), *rest, **named)
+        FullDiskTransfers, "is_due", lambda *own, **_: is_due(*own, has_fit_successor=False)
     )
-
-
-@planted(says="was refused: ", scene=disks.a_leader_loses_all_room_at_once)
-def a_leader_that_cannot_append_keeps_the_lead(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(FullDiskTransfers, "is_due", lambda *_, can_append: can_append)
 
 
 @planted(says="cannot start", scene=elections.nodes_restart_in_turn)
