@@ -114,7 +114,7 @@ class TransferWatch:
             nonlocal timer
             due_s = min(self.alive_s + timeout_s, latest_s)
             if due_s > loop.time():
-                timer = loop.call_at(due_s, extend_or_expire)
+                timer = loop.call_at(due_s, extend_or_expire)  # noqa: F821 - deleted below
             else:
                 limit.reschedule(due_s)
 
@@ -129,6 +129,7 @@ class TransferWatch:
                 raise
         finally:
             timer.cancel()
+            del extend_or_expire  # its reference cycle would keep the response in memory
         raise make_rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, timeout_cause(is_slow=self.is_slow))
 
     async def download(self, call: "grpc.aio.UnaryStreamCall[bytes, _Answer]") -> _Answer:

@@ -1,7 +1,9 @@
 """The extra time for a large message ends when its node or connection is dead or stuck."""
 
 import asyncio
+import gc
 import math
+import weakref
 
 import pytest
 from tests.client.conftest import Market
@@ -118,3 +120,14 @@ async def test_arriving_blocks_outlast_the_default_deadline(market, monkeypatch,
         monkeypatch.setattr(type(client._connection), "within_s", lambda *_: TIMEOUT_S)
         monkeypatch.setattr(Node, "ask", ask)
         assert await client.proofs.blocks(1, endpoint=endpoint) == []
+
+
+async def test_a_response_is_freed_without_the_cycle_collector() -> None:
+    gc.disable()
+    try:
+        call = TransferWatch(None).wait(asyncio.sleep(0, result=set()), FOREVER_S, FOREVER_S)
+        response = weakref.ref(await asyncio.create_task(call))
+        await asyncio.sleep(0)
+        assert response() is None
+    finally:
+        gc.enable()
