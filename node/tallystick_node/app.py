@@ -25,7 +25,7 @@ from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.admin.certificate_updates import CertificateUpdates
 from tallystick_node.applying.apply import Applier
 from tallystick_node.applying.replay import rebuild_state
-from tallystick_node.applying.signatories import read_signatories
+from tallystick_node.applying.signatories import encode_powers, read_signatories
 from tallystick_node.archive.node_archive import NodeArchive
 from tallystick_node.archive.old_log import attach
 from tallystick_node.archive_jobs import ArchiveJob
@@ -356,7 +356,7 @@ class Node:
             last_backup=LastBackup(
                 self.config.directory,
                 self._machine.clock_ns,
-                lambda: read_signatories(self.kernel, self.identity.genesis).encode(b""),
+                lambda: encode_powers(self.kernel, self.genesis),
             ),
             membership=lambda: self.membership,
             metrics=self.metrics,

@@ -166,6 +166,9 @@ LOG_TIME_AHEAD_NS: Final = 5_000_000_000
 RECENT_ALARM_S: Final = 600.0
 # The repeat interval for alarms about ongoing conditions.
 LASTING_ALARM_S: Final = 60.0
+# A peer of another restore epoch counts as gone after this long. It redials every second, but each
+# of its dead addresses can take `STREAM_OPEN_TIMEOUT_S` first.
+OTHER_EPOCH_GONE_S: Final = 20.0
 
 # --- storage --------------------------------------------------------------------------------------
 

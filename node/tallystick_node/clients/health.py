@@ -9,7 +9,7 @@ Checks run on demand. They repeat in the background only once something watches 
 
 import asyncio
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from pathlib import Path
@@ -36,19 +36,22 @@ _STOPPING: Final = "it is shutting down"
 
 
 class LastBackup:
-    """The time and providers of the last reported backup, which a file of the node preserves."""
+    """The time of the last reported backup, and who had which power then, kept in a file."""
 
     def __init__(
-        self, directory: Path, clock_ns: Callable[[], int], providers: Callable[[], str] = str
+        self,
+        directory: Path,
+        clock_ns: Callable[[], int],
+        powers: Callable[[], Sequence[bytes]] = tuple,
     ) -> None:
-        """`providers` returns a text that changes with the members, operator keys and quorum."""
+        """`powers` returns the parts of the state whose change outdates a backup."""
         self._path, self._clock_ns = directory / LAST_BACKUP_FILE, clock_ns
         self._writing = asyncio.Lock()
-        self._providers = providers
-        self._at_s, self._digest = 0, b""
+        self._powers = powers
+        self._at_s, self._digests = 0, list[bytes]()
         with suppress(OSError, ValueError):
-            at_s, _, digest = self._path.read_bytes().strip().partition(b" ")
-            self._at_s, self._digest = int(at_s), digest
+            at_s, *digests = self._path.read_bytes().split()
+            self._at_s, self._digests = int(at_s), digests
 
     @property
     def at_s(self) -> int:
@@ -64,18 +67,19 @@ class LastBackup:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the providers have changed since. Releases up to 0.7.0 saved only the time."""
-        return bool(self._digest) and self._digest != self._present_digest()
+        """Whether a recorded part has changed. 0.8.0 recorded only the first, and 0.7.0 none."""
+        return self._digests != self._present_digests()[: len(self._digests)]
 
-    def _present_digest(self) -> bytes:
-        return hashlib.sha256(self._providers().encode()).hexdigest().encode()
+    def _present_digests(self) -> list[bytes]:
+        return [hashlib.sha256(each).hexdigest().encode() for each in self._powers()]
 
     async def record(self) -> None:
         """Sets the time to now, and raises OSError if it cannot be saved."""
         async with self._writing:
-            now_s, digest = self._now_s(), self._present_digest()
-            await asyncio.to_thread(replace_file, self._path, b"%d %b\n" % (now_s, digest))
-            self._at_s, self._digest = now_s, digest
+            now_s, digests = self._now_s(), self._present_digests()
+            content = b"%d %b\n" % (now_s, b" ".join(digests))
+            await asyncio.to_thread(replace_file, self._path, content)
+            self._at_s, self._digests = now_s, digests
 
     def _now_s(self) -> int:
         return self._clock_ns() // 1_000_000_000
@@ -185,7 +189,7 @@ class Health:
         if self._identity.raft_id not in self.membership().voters:
             return "it is not a voter"
         if not self._replica.fitness.is_known_current():
-            return "its directory is new or a copy, so it does not vote until it has caught up"
+            return self._replica.fitness.describe_doubt()
         return "" if self._replica.leader_id else "it knows no leader"
 
     async def _confirm_readiness(self) -> str:

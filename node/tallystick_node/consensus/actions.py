@@ -142,6 +142,7 @@ class AlarmKind(StrEnum):
     LOG_TIME_AHEAD = "log_time_ahead"
     SLOW_DISK = "slow_disk"
     OLDER_COPY = "older_copy"
+    RESTORE_EPOCH = "other_restore_epoch"
     ALONE = "alone"
     DAMAGED_SEGMENT = "damaged_segment"
     ARCHIVE = "archive"

@@ -1,5 +1,6 @@
 """Reports alarms as metrics, log lines and evidence files."""
 
+import math
 import time
 import traceback
 from collections.abc import Callable
@@ -11,7 +12,12 @@ import structlog
 from tallystick_node.consensus.actions import Alarm, AlarmKind, BadBlock, FrameRejected
 from tallystick_node.consensus.invalid_block_evidence import write_evidence
 from tallystick_node.errors import ArchiveUnavailableError
-from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S, RECENT_ALARM_S
+from tallystick_node.limits import (
+    ALARM_LOG_INTERVAL_S,
+    LASTING_ALARM_S,
+    OTHER_EPOCH_GONE_S,
+    RECENT_ALARM_S,
+)
 from tallystick_node.metrics import ReplicaMetrics
 
 _log = structlog.get_logger(__name__)
@@ -67,6 +73,7 @@ class Alarms:
         self._off_loop = off_loop
         self._refused_s: dict[tuple[str, int], float] = {}
         self._logged_s: dict[tuple[str, int], float] = {}
+        self._other_epoch_s = -math.inf  # the last contact with such a peer
         # Start at zero, or Prometheus would see no increase at the first event.
         for kind in AlarmKind:
             metrics.alarms.labels(kind.value)
@@ -88,6 +95,17 @@ class Alarms:
         kind = AlarmKind.ARCHIVE if is_archive else AlarmKind.FAILED_REQUEST
         self.alarm(Alarm(kind, 0, 0, f"{type(error).__name__}: {error}{place}"))
 
+    def on_other_epoch(self, peer: int) -> None:
+        """Raises an alarm for a peer of another restore epoch. It may lie, so nothing stops."""
+        kind, now_s = AlarmKind.RESTORE_EPOCH, time.monotonic()
+        self._other_epoch_s = now_s
+        if now_s - self._logged_s.get((kind.value, peer), -math.inf) >= LASTING_ALARM_S:
+            detail = (
+                f"node {peer} reports another restore epoch, so two ledgers may be accepting "
+                "payments. `tallystick status` shows which nodes are from before the restore"
+            )
+            self.alarm(Alarm(kind, peer, 0, detail))
+
     def on_frame_rejected(self, frame: FrameRejected) -> None:
         """Counts a rejected frame and logs it at a limited rate."""
         self._metrics.refused_frames.labels(frame.reason).inc()
@@ -98,9 +116,15 @@ class Alarms:
             self._log_rate_limited("refused frame", frame.peer, f"{frame.reason}: {frame.detail}")
 
     def recent(self) -> list[str]:
-        """Returns the kinds of alarm in the last `RECENT_ALARM_S`, including rejected frames."""
-        since_s = time.monotonic() - RECENT_ALARM_S
-        return sorted({kind for (kind, _), at_s in self._logged_s.items() if at_s >= since_s})
+        """Returns the kinds of alarm in the last `RECENT_ALARM_S`, including rejected frames.
+
+        The alarm for another restore epoch ends as soon as its peers are gone.
+        """
+        now_s = time.monotonic()
+        kinds = {x for (x, _), at_s in self._logged_s.items() if at_s >= now_s - RECENT_ALARM_S}
+        if now_s - self._other_epoch_s > OTHER_EPOCH_GONE_S:
+            kinds.discard(AlarmKind.RESTORE_EPOCH.value)
+        return sorted(kinds)
 
     def _save_evidence(self, alarm: Alarm, bad: BadBlock, now_ns: int) -> None:
         try:

@@ -326,6 +326,15 @@ class LeaderEligibility:
         """
         return self._doubt is None
 
+    def describe_doubt(self) -> str:
+        """Returns why a node that is not known to be current does not vote yet."""
+        peers = self._doubt.unreported_peers if self._doubt else ()
+        silent = ", ".join(f"node {peer}" for peer in peers)
+        if silent and self._is_founding():
+            return f"it waits for {silent}, because a new ledger starts once all of its nodes run"
+        until = f"can reach {silent}" if silent else "has caught up"
+        return f"its directory is new or a copy, so it does not vote until it {until}"
+
     def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last probe response from `peer`, or 0."""
         return self._clocks.last_response_ns(peer)

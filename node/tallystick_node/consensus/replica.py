@@ -180,7 +180,12 @@ class Replica:
             self.fitness,
             operators,
             InboundCallbacks(self._deliver, self._wait_for_room),
-            PeerCallbacks(self._on_unreachable, self._on_refused, self.fitness.on_removed),
+            PeerCallbacks(
+                self._on_unreachable,
+                self._on_refused,
+                self.fitness.on_removed,
+                self._alarms.on_other_epoch,
+            ),
             self.fitness.health_probe,
             sign_checkpoint,
         )

@@ -76,7 +76,7 @@ class Connections(Transport):
             announced.own,
         )
         self._open_lanes = InboundStreams(
-            (), lineage, pins, self.reconnect_now, self._add_announced
+            (), lineage, pins, self.reconnect_now, self._add_announced, events.other_epoch
         )
         self._recoveries = RecoveryHandler(
             identity, membership, pins, witness, operators, self._open_lanes.close_stream

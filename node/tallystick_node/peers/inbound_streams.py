@@ -68,13 +68,16 @@ class InboundStreams:
         pins: Incarnations,
         opened: Callable[[int], None] = lambda _: None,
         announced: Callable[[int, bytes], None] = lambda *_: None,
+        other_epoch: Callable[[int], None] = lambda _: None,
     ) -> None:
         """Accepts the peers in `others`.
 
-        `opened` is called when one opens a stream, and `announced` when it sends its addresses.
+        `opened` is called when one opens a stream, `announced` when it sends its addresses, and
+        `other_epoch` when it is rejected for its restore epoch.
         """
         self.announced = announced
         self._opened = opened
+        self._other_epoch = other_epoch
         self.hello = lineage.hello
         self._lineage = lineage
         self._pins = pins
@@ -118,6 +121,7 @@ class InboundStreams:
             )
             raise PeerRefusalError(Refusal.WRONG_NODE, detail)
         if hello.ledger_id != self.hello.ledger_id:
+            self._other_epoch(peer)
             raise self._lineage.refusal()
         if not await self._pins.accepts(peer, hello.incarnation):
             if peer not in self._warned:

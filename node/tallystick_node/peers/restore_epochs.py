@@ -5,8 +5,8 @@ Operators can restore a ledger from a backup onto new nodes
 nodes could form a majority of the old cluster and fork the ledger.
 
 Every hello therefore carries the sender's restore epoch, and a node talks only to peers with the
-same restorations. It rejects all others and sends them the signed restorations. A node that
-receives those writes `REPLACED` and exits, provided that:
+same restorations. It rejects all others and sends them the signed restorations, and both raise an
+alarm. A node that receives those writes `REPLACED` and exits, provided that:
 
 1. The latest restoration has the required signatures, according to both itself and this node's
    own state. Neither a single peer nor a revoked key can shut a node down.

@@ -73,11 +73,13 @@ class PeerCallbacks:
         unreachable: Called with a peer to which frames were lost.
         refused: Called with (peer, reason) when a peer rejects this node's incarnation.
         disowned: Called with (peer, refusal) when a peer considers this node removed or unknown.
+        other_epoch: Called with a peer whenever it reports another restore epoch.
     """
 
     unreachable: Callable[[int], None]
     refused: Callable[[int, str], None]
     disowned: Callable[[int, str], None]
+    other_epoch: Callable[[int], None]
 
 
 class _PeerMismatchError(Exception):
@@ -421,10 +423,9 @@ class PeerStream:
                         self.peer, "the ledger was restored from a backup without this node"
                     )
                 else:
-                    self._warn(
-                        "peer refuses this node",
-                        "the peer belongs to a different restoration of the ledger",
-                    )
+                    self._report_other_epoch()
+            case PeerRefusalError(refusal=Refusal.WRONG_LEDGER) if self._identity.restorations:
+                self._report_other_epoch()  # a peer that was never restored knows no better reason
             case PeerRefusalError():
                 self._events.disowned(self.peer, error.refusal)
                 self._warn("peer refuses this node", error.detail)
@@ -438,6 +439,11 @@ class PeerStream:
                 self._warn(
                     "the peer cannot be reached", f"{self.address}: {_describe_error(error)}"
                 )
+
+    def _report_other_epoch(self) -> None:
+        self._events.other_epoch(self.peer)
+        why = "the peer belongs to a different restoration of the ledger"
+        self._warn("peer refuses this node", why)
 
     def _warn(self, event: str, why: str) -> None:
         """Logs a warning, unless the reason is the same as last time."""

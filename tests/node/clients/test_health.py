@@ -1,6 +1,7 @@
 """A node's readiness and backup age cannot be stuck by a watcher or a clock."""
 
 import asyncio
+import hashlib
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -38,3 +39,16 @@ async def test_backup_time_reported_under_wrong_clock_is_discarded(tmp_path: Pat
     assert (last.at_s, last.age_s) == (900_000, 0)
     clock.return_value = 100_000 * 10**9
     assert (last.at_s, last.age_s) == (0, None)
+
+
+async def test_a_backup_is_judged_by_what_was_recorded_with_it(tmp_path: Path) -> None:
+    def restarted(*powers: bytes) -> LastBackup:
+        return LastBackup(tmp_path, lambda: 10**9, lambda: powers)
+
+    as_in_0_8 = f"1 {hashlib.sha256(b'providers').hexdigest()}\n"
+    (tmp_path / "LAST_BACKUP").write_text(as_in_0_8)
+    assert restarted(b"others", b"issuer").is_outdated
+    assert not restarted(b"providers", b"heir").is_outdated
+    await restarted(b"providers", b"issuer").record()
+    assert restarted(b"providers", b"heir").is_outdated
+    assert not restarted(b"providers", b"issuer").is_outdated

@@ -105,6 +105,7 @@ def test_responsive_node_outside_consensus_is_not_counted_as_active(nodes: Nodes
     for expected in (
         "The ledger has no quorum",
         "Node 2 does not take part: its directory is new or a copy",
+        "until it can reach node 3",
         "Node 2 raised alarms in the last ten minutes: older_copy",
         f"No status from {nodes.address(3)}",
         "The last backup is 27 h",
