@@ -15,7 +15,7 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.errors import TallystickError
-from tallystick_admin.backup import back_up
+from tallystick_admin.backup import Copied, back_up
 from tallystick_admin.backup_locations import read_members
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History
@@ -45,13 +45,13 @@ def extend_archive(
     quorum: int | None = None,
     within_s: float = math.inf,
     on_copied: Callable[[int, int], None] = lambda _, __: None,
-) -> tuple[list[str], bool]:
+) -> tuple[Copied, bool]:
     """Copies new blocks like `back_up`, and then builds epochs for up to `within_s`.
 
     While it copies old log, it also builds after each commit, so that log files do not pile up.
 
     Returns:
-        The errors of nodes that failed, and whether all epochs are built.
+        The result of `back_up`, and whether all epochs are built.
     """
     failures, is_done = list[Exception](), True
 
@@ -70,7 +70,7 @@ def extend_archive(
         if backup.contents.epoch is None:
             writer.amend(replace(backup.contents, epoch=LastEpoch()))
             writer.roll_back()
-        complaints = back_up(
+        copied = back_up(
             client, backup, writer, pace, quorum=quorum, on_copied=on_copied, on_commit=on_commit
         )
         build()
@@ -78,7 +78,7 @@ def extend_archive(
             writer.merge_small_files()
     if failures:
         raise failures[0]
-    return complaints, is_done
+    return copied, is_done
 
 
 def collect_signatures(client: Client, backup: Backup) -> int:

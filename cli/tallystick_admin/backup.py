@@ -1,6 +1,6 @@
 """Copies a running ledger's log into a backup.
 
-The run first asks the nodes for the log size, which fixes where it stops. It then copies blocks
+The run first chooses its nodes and where it stops (backup_sources.py). It then copies blocks
 from one node, preferably a follower, one page at a time at a limited rate. Whenever a file is full,
 and at the end, the nodes sign the log at exactly that size, and the file is kept only if it
 matches. If a node fails or returns different data, the next node resumes from the last verified
@@ -11,25 +11,36 @@ nodes' machines or private keys.
 """
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 from tallystick import Client
 from tallystick.errors import AccessDenied, ArchiveUnavailable, TallystickError
+from tallystick_admin.backup_sources import Sources, confirmed_steps, find_sources
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, parse_decisions
+from tallystick_node.backups.used_decisions import UsedDecisions, record_source
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.epochs.evidence import Evidence
+from tallystick_node.epochs.notes import parse_members
+from tallystick_node.peers.identity import RESTORED_FILE
 from tallystick_node.throttle import Throttle
 
 MIB: Final = 1024 * 1024
-ANSWER_WITHIN_S: Final = 5.0
-_MOMENT_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Copied:
+    """A successful run's warnings, and the addresses of the nodes outside its restore epoch."""
+
+    warnings: list[str]
+    skipped: Collection[str]
 
 
 def back_up(
@@ -41,8 +52,8 @@ def back_up(
     quorum: int | None = None,
     on_copied: Callable[[int, int], None] = lambda _, __: None,
     on_commit: Callable[[], None] = lambda: None,
-) -> list[str]:
-    """Appends new blocks to a backup and returns the errors of nodes that failed.
+) -> Copied:
+    """Appends new blocks to a backup.
 
     `client` needs an AUDIT key, and `writer` must be the only one. `quorum` nodes must sign, by
     default a majority. `on_copied` gets the current and the target number of envelopes.
@@ -53,12 +64,12 @@ def back_up(
         BackupError: No node provided a log that enough nodes signed.
         TallystickError: No node is reachable, or the key may not read the log.
     """
-    known = backup.contents.checkpoint
-    client.proofs.members(deadline_s=ANSWER_WITHIN_S)
-    needed = client.node_history.newest.majority if quorum is None else quorum
-    endpoints, end = _probe_nodes(client, needed)
-    _copy_governance(client, backup, writer, needed)
-    complaints = list[str]()
+    sources = find_sources(client, UsedDecisions.of(backup), quorum)
+    endpoints, end, complaints = [*sources.endpoints], sources.end, list[str]()
+    # Any node may respond to the check for divergence, and a skipped node has another log.
+    known = "" if sources.skipped else backup.contents.checkpoint
+    warnings = [f"skipped {address}: {why}" for address, why in sources.skipped.items()]
+    warnings += _copy_governance(client, backup, writer, sources)
     if writer.tree_size > end:
         _raise_if_diverged(client, known)
     while end:
@@ -69,7 +80,10 @@ def back_up(
                 on_copied(writer.tree_size, end)
             # A proof has only a majority's signatures, so an explicit quorum must sign the end.
             proof = writer.proof if quorum is None or writer.tree_size < end else None
-            writer.commit(proof or _collect_signatures(client, backup, writer, quorum))
+            proof = proof or _collect_signatures(client, backup, writer, sources, quorum)
+            # A restore may have created nodes since this run began.
+            UsedDecisions.of(backup).require_node(sources.decisions)
+            writer.commit(proof)
         except (AccessDenied, DamagedBackupError):
             raise
         except (BackupError, TallystickError, ValueError) as error:
@@ -83,27 +97,48 @@ def back_up(
                         "it from their archive. If that archive is lost, start from a node's "
                         f"files: `tallystick backup {backup.storage} --copy NODE/db`"
                     ) from error
-                raise BackupError("; ".join(complaints)) from error
+                raise BackupError("; ".join((*complaints, *warnings))) from error
         else:
+            _save_decisions(backup, sources)  # the log has now shown that any others are unused
+            record_source(backup, sources.decisions)
             on_commit()
             if writer.tree_size >= end:
                 break
-    return complaints
+    warnings += [f"switched to another node: {each}" for each in complaints]
+    return Copied(warnings, sources.skipped)
 
 
-def _copy_governance(client: Client, backup: Backup, writer: BackupWriter, needed: int) -> None:
-    """Saves the restore decisions and the members file, whose proofs the writer needs."""
-    restorations = client.proofs.restorations(quorum=needed)
-    writer.import_restores(restorations)
-    if restorations != backup.restorations:
-        backup.write_restorations(restorations)
+def _save_decisions(backup: Backup, sources: Sources) -> None:
+    if sources.decisions != parse_decisions(backup.storage.read(RESTORED_FILE), backup.genesis):
+        backup.write_restorations(sources.decisions)
+
+
+def _copy_governance(
+    client: Client, backup: Backup, writer: BackupWriter, sources: Sources
+) -> list[str]:
+    """Saves new restore decisions and the members file, and returns any warning."""
+    writer.import_restores(sources.decisions)
+    if len(sources.decisions) >= len(backup.restorations):
+        _save_decisions(backup, sources)
     # Read the saved file first, so that a slow run cannot overwrite a newer one in a bucket.
     name = file_name(backup.genesis.ledger_id)
     saved, members = backup.storage.read(name), client.proofs.members()
-    backup.keep(Evidence.of_members(members, len(restorations)))
+    known = []
+    with suppress(ProofError):
+        saved_steps = parse_members(saved, backup.genesis).steps if sources.decisions else ()
+        known = [each for each in saved_steps if each.leaf_index < writer.tree_size]
+    steps = confirmed_steps(client, sources, members.steps, known)
+    writer.import_proofs(steps)
+    if len(steps) < len(members.steps):
+        warning = (
+            "the members file was not saved, because it has a change that the restored nodes do "
+            f"not confirm. Stop the old nodes, and delete {name} next to the profile"
+        )
+        return [warning]
+    backup.keep(Evidence.of_members(members, len(sources.decisions)))
     if (members.steps or saved is not None) and saved != (content := members.encode().encode()):
         backup.storage.write(name, content)
-    writer.import_proofs(members.steps)
+    return []
 
 
 def _raise_if_diverged(client: Client, known: str) -> None:
@@ -112,27 +147,6 @@ def _raise_if_diverged(client: Client, known: str) -> None:
     """
     if known:
         client.proofs.checkpoint(since=Note.parse(known), quorum=1)
-
-
-def _probe_nodes(client: Client, needed: int) -> tuple[list[str], int]:
-    """Returns the node addresses, with the leader last, and a log size that at least `needed` nodes
-    have reached.
-
-    Waits briefly for followers to apply what the leader has already acknowledged.
-    """
-    newest, until_s = 0, time.monotonic() + _MOMENT_S
-    while True:
-        nodes = client.rules(deadline_s=ANSWER_WITHIN_S).nodes
-        if len(nodes) < needed:
-            raise BackupError(
-                f"only {len(nodes)} nodes are reachable, but {needed} must sign the log"
-            )
-        found = sorted((each.role == "leader", each.address) for each in nodes)
-        sizes = sorted((each.tree_size for each in nodes), reverse=True)
-        newest = newest or sizes[0]
-        if sizes[needed - 1] >= newest or time.monotonic() > until_s:
-            return [address for _, address in found], sizes[needed - 1]
-        time.sleep(_MOMENT_S / 20)
 
 
 def fetch_page(client: Client, endpoint: str, sequence: int) -> Sequence[tuple[bytes, bytes]]:
@@ -154,7 +168,7 @@ def _fetch_blocks(
 
 
 def _collect_signatures(
-    client: Client, backup: Backup, writer: BackupWriter, quorum: int | None
+    client: Client, backup: Backup, writer: BackupWriter, sources: Sources, quorum: int | None
 ) -> Note:
     """Collects a quorum of node signatures on the checkpoint of the copied log.
 
@@ -165,16 +179,21 @@ def _collect_signatures(
     needed = membership.majority if quorum is None else quorum
     text = Checkpoint(checkpoints.origin_of(genesis), tree.size, tree.root()).encode()
     found, cosigners, others = Note(text, ()), 0, 0
-    for note in client.proofs.notes(tree.size):
+    # After a restore, one source could pass on the signatures of old nodes.
+    unconfirmed = sources.needed if sources.decisions else 0
+    for note in client.proofs.notes(tree.size, endpoints=sources.endpoints):
         if note.text != text:
             others += 1
             continue
+        unconfirmed -= 1
         own = checkpoints.without_strangers(note, genesis, membership)
         with suppress(ProofError):
             checkpoints.check(own, genesis, membership)
             found = found.with_signatures(own.signatures)
             cosigners = len(checkpoints.check(found, genesis, membership).cosigners)
-        if cosigners >= needed:
+        if cosigners >= needed and unconfirmed <= 0:
             return found
     why = (f"; {others} signed a different log") if others else ""
+    if cosigners >= needed:
+        raise BackupError(f"fewer than {sources.needed} restored nodes have this log{why}")
     raise BackupError(f"only {cosigners} nodes signed this log, but {needed} are required{why}")

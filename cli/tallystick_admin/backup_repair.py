@@ -16,12 +16,14 @@ from tallystick_core import block_header
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
 from tallystick_admin.backup import fetch_page
+from tallystick_admin.backup_sources import confirmed_steps, find_sources
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.check import audit_backup
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.log_files import LogFileAppender, LogFileEntry
+from tallystick_node.backups.used_decisions import UsedDecisions
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import Storage, StorageError
 from tallystick_node.salvage.survey import Scope, Start, survey
@@ -51,7 +53,9 @@ def repair(
         OSError: A file cannot be written.
         TallystickError: No node is reachable, or the key may not read the log.
     """
-    members = client.proofs.members()  # which also finds the current nodes
+    sources = find_sources(client, UsedDecisions.of_damaged(storage), quorum)
+    members = client.proofs.members()
+    is_confirmed = confirmed_steps(client, sources, members.steps) == members.steps
     repaired = list[str]()
     with suppress(BackupError):  # the survey has more sources, and reports what remains
         repaired += _replace_log_files(client, Backup(storage), pace)
@@ -59,10 +63,10 @@ def repair(
         Start.ANY_SNAPSHOT,
         read_days=None,
         genesis=members.genesis,
-        read_members=lambda _: members,
-        restores=client.proofs.restorations(quorum=quorum or client.node_history.newest.majority),
+        read_members=lambda _: members if is_confirmed else None,
+        restores=sources.decisions,
         copies=copies,
-        nodes=[partial(_blocks_of_node, client, pace, each) for each in client.endpoints],
+        nodes=[partial(_blocks_of_node, client, pace, each) for each in sources.endpoints],
         on_epoch=on_epoch,
     )
     return repaired + repair_from(storage, scope, accept_loss=accept_loss, is_agreed=True)

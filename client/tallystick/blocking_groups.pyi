@@ -217,6 +217,7 @@ class BlockingProofs(Blocking[Proofs]):
     checkpoint = waits(Proofs.checkpoint)
     consistency = waits(Proofs.consistency)
     restorations = waits(Proofs.restorations)
+    node_restorations = waits(Proofs.node_restorations)
     members = waits(Proofs.members)
     authorities = waits(Proofs.authorities)
     notes = iterates(Proofs.notes)

@@ -138,6 +138,8 @@ def key_path(directory: Path, key: Path | str) -> Path:
     named = directory / KEYS_DIRECTORY / f"{path.name}.key"
     if not named.exists() and is_key_file(beside := directory / named.name):
         return beside
+    if not (named.exists() or path.exists()) and is_key_file(full := named.with_name(path.name)):
+        return full
     return path if path.is_file() and not named.exists() else named
 
 

@@ -40,6 +40,7 @@ from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, LaterFormatError
 from tallystick_node.backups.restore import append_node_log, node_blocks_from
+from tallystick_node.backups.used_decisions import UsedDecisions, record_source
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.epochs.signed_chain import stored_notes
@@ -157,7 +158,6 @@ def backup(
         before = found.contents
         if not follow:
             _copy(opened.client, found, Throttle(rate * MIB), quorum)
-            opened.client.proofs.report_backup()
     if follow:
         Follower(options, found, Throttle(rate * MIB), quorum, every).run()
     else:
@@ -169,6 +169,7 @@ def _add_from(node: Path, storage: Storage, scope: Scope, *, accept_loss: bool) 
         config, threads = NodeConfig.load(node), processor_count()
         identity = NodeIdentity.load(node, config.raft_id)
         _create_if_new(storage, identity.genesis)
+        UsedDecisions.of_damaged(storage).require_node(identity.restorations)
         with open_store(node) as store:
             scope = replace(
                 scope,
@@ -194,6 +195,7 @@ def _add_from(node: Path, storage: Storage, scope: Scope, *, accept_loss: bool) 
                     threads=threads,
                     on_block=lambda number: advance(number, store.last_index),
                 )
+                record_source(found, identity.restorations)
                 _build_signed_epochs(found, writer)
     except (NodeError, OSError) as error:
         raise CommandFailed(
@@ -309,10 +311,10 @@ def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> 
         with progress("copying the log") as advance:
             if found.contents.epoch is None:
                 with closing(BackupWriter(found, threads=threads)) as writer:
-                    failed = back_up(client, found, writer, pace, quorum=quorum, on_copied=advance)
+                    copied = back_up(client, found, writer, pace, quorum=quorum, on_copied=advance)
             else:
                 with closing(Archiver(found, threads=threads)) as archiver:
-                    failed, _ = extend_archive(
+                    copied, _ = extend_archive(
                         client, found, archiver, pace, quorum=quorum, on_copied=advance
                     )
                 collect_signatures(client, found)
@@ -331,8 +333,9 @@ def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> 
         raise CommandFailed(
             f"{describe_extent(found)}, but could not be extended: {why}"
         ) from error
-    for complaint in failed:
-        typer.echo(f"tallystick: switched to another node: {for_terminal(complaint)}", err=True)
+    for warning in copied.warnings:
+        typer.echo(f"tallystick: {for_terminal(warning)}", err=True)
+    client.proofs.report_backup(skip=copied.skipped)
 
 
 def describe_extent(found: Backup) -> str:

@@ -68,7 +68,7 @@ class Follower:
         """Does one round, and returns the pause before the next."""
         backup, next_s = self.backup, time.monotonic() + self.every_s
         with progress("copying the log") as advance:
-            complaints, is_done = extend_archive(
+            copied, is_done = extend_archive(
                 client,
                 backup,
                 self._archiver,
@@ -77,8 +77,8 @@ class Follower:
                 within_s=_WORK_S,
                 on_copied=advance,
             )
-        for complaint in complaints:
-            _warn(f"switched to another node: {complaint}")
+        for warning in copied.warnings:
+            _warn(warning)
         signed, epochs = collect_signatures(client, backup), len(backup.epochs.summaries)
         if self._shown != (epochs, signed):
             self._shown, last = (epochs, signed), backup.contents.next_sequence - 1
@@ -91,7 +91,7 @@ class Follower:
         if self._scrubber.damage is not None:
             _warn(f"the backup is damaged: {self._scrubber.damage}")
         elif not self._has_failed:  # without reports, the alert for an old backup fires
-            client.proofs.report_backup()
+            client.proofs.report_backup(skip=copied.skipped)
         return max(0.0, next_s - time.monotonic()) if is_done else 0.0
 
 

@@ -46,16 +46,17 @@ def status(
         _require_ledger(probes, client.ledger_id)
         proved_voters = None if client.genesis is None else client.node_history.newest.voters
         health = ClusterHealth(probes, proved_voters)
-        due = [*renewals_due(opened)] if health.has_quorum else []
-        powers = Providers.read(opened).powers if health.has_quorum and health.details else None
+        excluded = sum(probe.excluded is not None for probe in probes)
+        can_read = health.has_quorum and not excluded  # or the other ledger might respond
+        due = [*renewals_due(opened)] if can_read else []
+        powers = Providers.read(opened).powers if can_read and health.details else None
         group = Group.of(probes, powers)
         name_of = opened.book.principal_name
-        if health.has_quorum and not health.details:
+        if can_read and not health.details:
             health.quotas = capacity.own_quotas(client)
     nodes = [_node_data(probe, health) for probe in probes]
-    answering = [node for node in nodes if "role" in node]
+    answering = [node for node in nodes if node.get("counted")]
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
-    keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
     problems = [*health.problems(max_backup_hours * 3_600, name_of), *due]
     problems += backup_problems(health) if max_backup_hours else ()
     if check and (reasons := sorted({probe.unchecked for probe in probes} - {""})):
@@ -79,6 +80,8 @@ def status(
         facts += [(f"node {node['raft_id']}", node["state_digest"]) for node in answering]
         if data["digests_agree"] is False:
             problems.append("The nodes' state digests differ.")
+    if excluded:
+        summary += f" Not counted: {counted(excluded, 'node')} outside this restore epoch."
     if check:
         summary += f" Found {counted(len(problems), 'problem')}."
     facts += [*_health_facts(health, name_of), *group.facts]
@@ -88,13 +91,19 @@ def status(
         f"{len(answering)} of {len(nodes)} nodes respond, "
         f"{_describe_leader(leader, answering)}.{summary}",
         [*facts, *(("problem", each) for each in problems)],
-        Table(
-            ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
-            [[str(node.get(key, "-")) for key in keys] for node in nodes],
-        ),
+        _node_table(nodes),
     )
     if check and problems:
         raise typer.Exit(1)
+
+
+def _node_table(nodes: list[dict[str, Any]]) -> Table:
+    keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
+    shown = (x if x.get("counted", True) else x | {"role": "other epoch"} for x in nodes)
+    return Table(
+        ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
+        [[str(node.get(key, "-")) for key in keys] for node in shown],
+    )
 
 
 def _require_ledger(probes: list[Probe], ledger_id: bytes) -> None:
@@ -111,13 +120,15 @@ def _require_ledger(probes: list[Probe], ledger_id: bytes) -> None:
 
 
 def _node_data(probe: Probe, health: ClusterHealth) -> dict[str, Any]:
-    if probe.status is None:
+    if (node := probe.status or probe.excluded) is None:
         return {"address": probe.address, "error": probe.error and probe.error.code}
-    details = health.details.get(probe.status.raft_id)
-    return _status_json(probe.status) | {
+    details = probe.health.details if probe.health else None
+    return _status_json(node) | {
+        "restore_epoch": probe.epoch and probe.epoch.time_ns,
+        "counted": probe.excluded is None,
         "ready": not probe.not_ready,
         "not_ready": probe.not_ready or None,
-        "lag_entries": health.lag[probe.status.raft_id],
+        "lag_entries": probe.status and health.lag[node.raft_id],
         "round_trips_ms": probe.health and dict(probe.health.round_trips_ms),
         "preferred_leader": probe.health and probe.health.preferred_leader,
         "details": details and asdict(details, dict_factory=_json_object),

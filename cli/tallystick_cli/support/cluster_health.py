@@ -3,6 +3,8 @@
 A voter counts toward the quorum if it passes its readiness check. Nodes of earlier releases have no
 such check, so they must serve a linearizable read instead. A voter that this client cannot reach,
 for example behind a load balancer, counts if a ready leader is replicating its log to it.
+
+Nodes of different restore epochs are different ledgers, so only those of one epoch are counted.
 """
 
 from collections import Counter
@@ -23,6 +25,7 @@ from tallystick.transport.tls_failures import TlsFailure
 from tallystick_cli.support import capacity
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.output import format_age
+from tallystick_cli.support.restore_epochs import NodeEpoch, read_epoch
 
 DAY_S: Final = 86_400
 _DEADLINE_S: Final = 5.0
@@ -50,6 +53,8 @@ class Probe:
         health: None if the node's release does not report its health, or the request failed.
         not_ready: Why the node does not take part in the ledger, or empty if it does.
         unchecked: Why a node that has details did not return them.
+        epoch: The node's restore epoch, if it is known.
+        excluded: Replaces `status` if the node is not in the epoch that is counted.
     """
 
     address: str
@@ -58,6 +63,8 @@ class Probe:
     health: NodeHealth | None = None
     not_ready: str = ""
     unchecked: str = ""
+    epoch: NodeEpoch | None = None
+    excluded: NodeStatus | None = None
 
 
 def probe_all(client: Client, *, with_digest: bool) -> list[Probe]:
@@ -72,7 +79,46 @@ def probe_all(client: Client, *, with_digest: bool) -> list[Probe]:
                 client.proofs.members(deadline_s=_DEADLINE_S)
         if has_unknown_ca:  # the members file may have proved a new CA
             probes = list(threads.map(probe, listed))
-        return [*probes, *threads.map(probe, [a for a in client.endpoints if a not in listed])]
+        probes += threads.map(probe, [a for a in client.endpoints if a not in listed])
+    return exclude_other_epochs(probes, client.ledger_id)
+
+
+def exclude_other_epochs(probes: Sequence[Probe], ledger_id: bytes) -> list[Probe]:
+    """Keeps the latest restore epoch that two nodes report, or else the latest of all."""
+    nodes: dict[NodeEpoch, set[int]] = {}
+    for each in probes:
+        if each.status and each.epoch:
+            nodes.setdefault(each.epoch, set()).add(each.status.raft_id)
+    if not any(epoch.decisions for epoch in nodes):
+        return [*probes]
+    kept = max(nodes, key=lambda epoch: (len(nodes[epoch]) > 1, epoch))
+
+    def judge(probe: Probe) -> Probe:
+        node = probe.status
+        if not node or not node.tree_size or node.ledger_id != ledger_id or probe.epoch == kept:
+            return probe
+        error = ConfigurationError(_describe_exclusion(node, probe.epoch, kept))
+        return replace(probe, status=None, excluded=node, error=error)
+
+    return [*map(judge, probes)]
+
+
+def _describe_exclusion(node: NodeStatus, epoch: NodeEpoch | None, kept: NodeEpoch) -> str:
+    name = f"Node {node.raft_id} at {node.address}"
+    if epoch is None:
+        return f"{name} is not counted, because it has shown no valid restore epoch."
+    difference = f"it was {epoch}, but the counted nodes were {kept}"
+    if epoch < kept:
+        return (
+            f"{name} is superseded: {difference}. A majority of such nodes accepts payments on a "
+            "second ledger. Unless that restore was a rehearsal, stop this node, and keep its "
+            "directory."
+        )
+    return (
+        f"{name} reports a later restore epoch: {difference}. Two ledgers may be accepting "
+        "payments. If the operators confirm that restore, stop the counted nodes. Otherwise stop "
+        "this node."
+    )
 
 
 def _has_unknown_ca(probe: Probe) -> bool:
@@ -86,7 +132,7 @@ def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
             status = client.status(address, with_state_digest=True, deadline_s=_DIGEST_DEADLINE_S)
     except TallystickError as error:
         return Probe(address, error=error)
-    found = Probe(address, status)
+    found = Probe(address, status, epoch=read_epoch(client, status))
     try:
         try:
             health = client.health(address, with_details=True, deadline_s=_DEADLINE_S)
@@ -119,7 +165,8 @@ class ClusterHealth:
 
     def __init__(self, probes: Sequence[Probe], proved_voters: frozenset[int] | None) -> None:
         """`proved_voters` come from the members file, and are None without a genesis."""
-        self._failed = [each for each in probes if each.status is None]
+        self._failed = [each for each in probes if not (each.status or each.excluded)]
+        self._excluded = [(x.excluded.raft_id, x.error) for x in probes if x.excluded and x.error]
         self._probes = {each.status.raft_id: each for each in probes if each.status}
         statuses = {each.status.raft_id: each.status for each in probes if each.status}
         self._healths = {
@@ -207,13 +254,18 @@ class ClusterHealth:
         for raft_id in sorted(self._members - self.details.keys()):
             probe = self._probes.get(raft_id)
             is_old = "not supported by the release"
-            reasons[raft_id] = (probe.unchecked or is_old) if probe else "not reached"
+            reasons[raft_id] = (probe.unchecked or is_old) if probe else self._why_missing(raft_id)
         return reasons
+
+    def _why_missing(self, raft_id: int) -> str:
+        is_excluded = raft_id in dict(self._excluded)
+        return "not reached in this restore epoch" if is_excluded else "not reached"
 
     def problems(
         self, max_backup_age_s: float, name_of: capacity.PrincipalName = bytes.hex
     ) -> Iterator[str]:
         """Yields a sentence for each thing that needs a person. An age of 0 allows any backup."""
+        yield from (error.details for _, error in self._excluded)
         if not self.has_quorum:
             yield f"The ledger has no quorum: it needs {self.majority} voters to accept payments."
         for raft_id in sorted(self._members):
@@ -252,7 +304,8 @@ class ClusterHealth:
         if raft_id in self._unknown:
             yield f"Node {raft_id} could not be checked: neither it nor the leader was reached."
         elif raft_id in self.voters - self.active:
-            why = probe.not_ready if probe else "it was not reached, and no leader replicates to it"
+            missing = f"it was {self._why_missing(raft_id)}, and no leader replicates to it"
+            why = probe.not_ready if probe else missing
             yield f"Node {raft_id} does not take part: {why}."
         if probe and probe.unchecked == _OTHER_TIME:
             yield f"Node {raft_id} refuses reads: {_OTHER_TIME}. Check the clocks."

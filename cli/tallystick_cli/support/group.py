@@ -149,12 +149,12 @@ def _joining(row: NodeRow) -> str:
 
 
 def backup_problems(health: ClusterHealth) -> Iterator[str]:
-    """Yields a problem unless some active node knows of a backup with the present providers."""
+    """Yields a problem unless some active node knows of a backup with the present powers."""
     active = (each for raft_id, each in health.details.items() if raft_id in health.active)
     if {each.backup_outdated for each in active if each.backup_age_s is not None} == {True}:
         yield (
-            "The last backup is from before the last change of providers, which a restore would "
-            "undo. Back up again."
+            "The last backup is from before the last change of providers, the rules, an issuer "
+            "or a ceiling, which a restore would undo. Back up again."
         )
 
 

@@ -74,7 +74,8 @@ async def collect_signatures(
         raise ConnectionFailed(
             f"{len(cosigners)} of {endorsement.node_count} nodes signed the log, but {needed} "
             f"are required.{cause}",
-            advice="Try again when more nodes are reachable, or require fewer signatures.",
+            advice="Try again when more nodes are reachable, or require fewer signatures with "
+            "`--quorum N` (`quorum` in the SDK).",
         )
     return note
 

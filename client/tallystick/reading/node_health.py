@@ -44,7 +44,7 @@ class HealthDetails:
         backup_age_s: The time since a backup was last reported to the node, or None if never.
         silent_peers: The Raft IDs of the members that have not answered recent health probes.
         capacity: None if the node's release does not report it.
-        backup_outdated: Whether members, OPERATE keys or the quorum have changed since that backup.
+        backup_outdated: Whether providers, rules, an issuer or a ceiling have changed since then.
     """
 
     alarms: tuple[str, ...]

@@ -8,7 +8,7 @@ verify it offline with `tallystick_ledger.proofs.receipts`.
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing, suppress
 from typing import Final, NoReturn
 
@@ -296,6 +296,31 @@ class Proofs(Resource):
             "required."
         )
 
+    async def node_restorations(
+        self, endpoint: str, *, deadline_s: float = 5.0
+    ) -> tuple[Note, ...]:
+        """Returns the restore decisions of one node, verified if the client has the genesis.
+
+        Args:
+            endpoint: The node to query, from `client.endpoints`.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            ConnectionFailed: The node did not respond, or its log is empty.
+            ProtocolError: A decision is invalid.
+        """
+        connection, request = self._connection, ledger_pb2.GetCheckpointRequest()
+        answer = await connection.reader.ask_node(endpoint, GET_CHECKPOINT, request, deadline_s)
+        if connection.genesis is not None:
+            return await connection.decisions.verify(answer.restorations)
+        try:
+            notes = restore.parse_all(answer.restorations.decode())
+            for note in notes:
+                Restoration.parse(note.text)
+        except ValueError as error:
+            raise ProtocolError(f"A node returned an invalid restore decision: {error}.") from error
+        return notes
+
     async def members(self, *, deadline_s: float | None = None) -> MembersFile:
         """Returns the members file that proves the ledger's membership history.
 
@@ -338,22 +363,23 @@ class Proofs(Resource):
         return listed_authorities(connection.pool.tls, connection.members.history)
 
     async def notes(
-        self, size: int, *, deadline_s: float | None = None
+        self, size: int, *, endpoints: Collection[str] = (), deadline_s: float | None = None
     ) -> AsyncGenerator[Note, None]:
         """Yields each node's signed checkpoint for a given log size, without verifying it. Used for
         backups.
 
         Args:
             size: The tree size in envelopes, which must be at a block boundary.
+            endpoints: The nodes to query. Defaults to all.
             deadline_s: Timeout in seconds for each node.
         """
-        async with aclosing(self._query_all_nodes(size, deadline_s)) as answers:
+        async with aclosing(self._query_all_nodes(size, deadline_s, endpoints)) as answers:
             async for answer in answers:
                 with suppress(ProofError, UnicodeDecodeError):
                     yield Note.parse(answer.note.decode())
 
     async def _query_all_nodes(
-        self, size: int, deadline_s: float | None
+        self, size: int, deadline_s: float | None, endpoints: Collection[str] = ()
     ) -> AsyncGenerator[ledger_pb2.GetCheckpointResponse, None]:
         """Requests a checkpoint from all nodes, and yields responses as they arrive.
 
@@ -363,7 +389,7 @@ class Proofs(Resource):
         within_s = self._connection.within_s(deadline_s)
         asked = [
             asyncio.create_task(reader.ask_node(address, GET_CHECKPOINT, request, within_s))
-            for address in self._connection.pool.addresses
+            for address in endpoints or self._connection.pool.addresses
         ]
         try:
             for answered in asyncio.as_completed(asked):
@@ -439,13 +465,18 @@ class Proofs(Resource):
         return answer.signed, answer.verified
 
     async def report_backup(
-        self, *, signer: Signer | SigningKey | None = None, deadline_s: float = 5.0
+        self,
+        *,
+        skip: Collection[str] = (),
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float = 5.0,
     ) -> int:
         """Tells all nodes that a backup has just been completed, so that they can report its age.
 
         Nothing is added to the ledger. Nodes that fail or do not support reports are skipped.
 
         Args:
+            skip: Endpoints to leave out, because the backup is not of their log.
             signer: An AUDIT key that signs the requests.
             deadline_s: Timeout in seconds.
 
@@ -461,7 +492,8 @@ class Proofs(Resource):
                 return True
             return False
 
-        return sum(await asyncio.gather(*map(report, self._connection.pool.addresses)))
+        addresses = (each for each in self._connection.pool.addresses if each not in skip)
+        return sum(await asyncio.gather(*map(report, addresses)))
 
     async def _raise_if_restored(
         self,

@@ -10,7 +10,7 @@
 | backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
 | lost.json | in format 3: the epochs that were declared lost (epochs/lost_history.py) |
 | RESTORED | the ledger's restorations, if any (governance/restore.py) |
-| RESTORED_NODES | the nodes that were created from the last restoration (used_decisions.py) |
+| RESTORED_NODES | the last restoration used, and the nodes created by it (used_decisions.py) |
 
 The manifest defines what the backup contains, and is replaced atomically. Only the last log file
 grows; full files are immutable. An interrupted run or a power failure leaves extra bytes after the

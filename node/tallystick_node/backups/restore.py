@@ -43,6 +43,7 @@ from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog
 from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, blocks_from
+from tallystick_node.backups.used_decisions import UsedDecisions
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
@@ -288,7 +289,7 @@ def append_node_log(
 
     Raises:
         AuditError: The node's log is invalid or conflicts with the backup.
-        BackupError: The node's log is shorter than the backup.
+        BackupError: The node's log is shorter than the backup, or a restore has discarded its end.
     """
 
     def keep() -> None:
@@ -309,6 +310,8 @@ def append_node_log(
     end = block_header(last) if last else None
     if end is None or end.first_sequence + end.record_count < writer.next_sequence:
         raise BackupError(f"the log of node {identity.raft_id} is shorter than the backup")
+    if end.first_sequence >= writer.next_sequence:
+        UsedDecisions.of(backup).require_node(identity.restorations)
     genesis, start = backup.genesis, 0
     signed = {known.size: known.root()} if known.size else {}
     run = partial(audit, genesis, signed=signed, threads=threads, on_block=on_block, on_applied=add)

@@ -51,7 +51,7 @@ class FakeLedger:
     def members(self, **_):
         return MembersFile(self.genesis)
 
-    def restorations(self, **_):
+    def node_restorations(self, _):
         return self.decisions
 
     def checkpoint(self, **_):
@@ -60,10 +60,10 @@ class FakeLedger:
     def blocks(self, sequence, **_):
         return [(block, b"") for block in self.log[sequence - 1 : self.size]]
 
-    def notes(self, size):
-        return [self.checkpoints[size - 1]]
+    def notes(self, size, *, endpoints, **_):
+        return [self.checkpoints[size - 1] for _ in endpoints]
 
-    def report_backup(self):
+    def report_backup(self, **_):
         self.reports += 1
 
     def sign(self, raft_id, built):

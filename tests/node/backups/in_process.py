@@ -51,7 +51,7 @@ async def run(
                     return spoil(ask(*args, **more))
 
                 patch.setattr(client.proofs, "blocks", blocks)
-                return back_up(client, backup, writer, Throttle(1 << 30))
+                return back_up(client, backup, writer, Throttle(1 << 30)).warnings
         finally:
             writer.close()
 

@@ -22,7 +22,7 @@ from typer.testing import CliRunner
 
 from tallystick.errors import TallystickError
 from tallystick_admin.archiving import Scrubber, collect_signatures, extend_archive
-from tallystick_admin.backup import back_up
+from tallystick_admin.backup import Copied, back_up
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_cli import app
@@ -84,7 +84,7 @@ def test_manifest_files_and_work_do_not_grow(tmp_path):
     with closing(Archiver(backup)) as archiver:
         for ledger.size in range(1, 49):
             before = storage.calls
-            assert extend_archive(ledger, backup, archiver, FAST) == ([], True)
+            assert extend_archive(ledger, backup, archiver, FAST) == (Copied([], {}), True)
             sizes.append(len(backup.contents.parts))
             calls.append(storage.calls - before)
     assert (size_of(tmp_path, ledger), backup.contents.epoch.number) == (48, 12)
@@ -188,7 +188,7 @@ def test_writer_continues_after_its_temporary_directory_was_full(ledger, tmp_pat
             patch.setattr("tempfile.TemporaryFile", lambda: io.BufferedRandom(FullDisk()))
             with pytest.raises(OSError, match="No space"):
                 extend_archive(ledger, backup, archiver, FAST)
-        assert extend_archive(ledger, backup, archiver, FAST) == ([], True)
+        assert extend_archive(ledger, backup, archiver, FAST) == (Copied([], {}), True)
     assert backup.epochs.end == ledger.built[4].summary
 
 

@@ -142,12 +142,12 @@ async def test_backup_falls_back_to_another_node_on_invalid_block(
         pages += 1
         return page if pages > 1 else page[1:]
 
-    survey = backing_up._probe_nodes
+    survey = backing_up.find_sources
     monkeypatch.setattr(
-        backing_up, "_probe_nodes", lambda *given: ([endpoint, endpoint], survey(*given)[1])
+        backing_up, "find_sources", lambda *given: replace(survey(*given), endpoints=[endpoint] * 2)
     )
     (complaint,) = await run(world, backup, spoil=once)
-    assert complaint.startswith(f"{endpoint}: invalid block at record 1")
+    assert complaint.startswith(f"switched to another node: {endpoint}: invalid block at record 1")
     assert audited(backup) == world.node.kernel.state_digest()
 
 

@@ -1,0 +1,137 @@
+"""A backup follows one restore epoch, whatever old or lying nodes report."""
+
+import math
+from contextlib import closing
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from tests.node.backups.fake_ledger import FakeLedger
+
+from tallystick.errors import ProtocolError
+from tallystick_admin.backup import back_up
+from tallystick_admin.backup_sources import confirmed_steps, find_sources
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_node.backups.files import Backup, BackupError, LastEpoch
+from tallystick_node.backups.used_decisions import UsedDecisions, record_restored_nodes
+from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.throttle import Throttle
+
+
+class SplitLedger(FakeLedger):
+    """`shown` has each node's decisions, or None for forged ones. `others` have another log."""
+
+    def __init__(self, size, *shown, others=""):
+        super().__init__(size)
+        self.shown = {str(number): each for number, each in enumerate(shown, 1)}
+        self.endpoints, self.others, self.read_from = [*self.shown], others, set()
+
+    def node_restorations(self, endpoint):
+        if self.shown[endpoint] is None:
+            raise ProtocolError("A node returned an invalid restore decision.")
+        return self.shown[endpoint]
+
+    def blocks(self, sequence, *, endpoint):
+        self.read_from.add(endpoint)
+        return super().blocks(sequence)
+
+    def notes(self, size, *, endpoints, **_):
+        return [self.checkpoints[size - (each not in self.others)] for each in endpoints]
+
+
+def copy(backup, ledger, quorum=None):
+    with closing(BackupWriter(backup)) as writer:
+        return back_up(ledger, backup, writer, Throttle(math.inf), quorum=quorum)
+
+
+def decide(backup, time_ns=1):
+    """Returns a decision with arbitrary signatures, which the client would have verified."""
+    text = Restoration(origin_of(backup.genesis), 2, backup.contents.tree.root(), 2, time_ns)
+    return (Note(text.encode(), Note.parse(backup.contents.checkpoint).signatures),)
+
+
+@pytest.fixture(params=[None, LastEpoch()], ids=["backup", "archive"])
+def backup(tmp_path, request):
+    ledger = FakeLedger(2)
+    found = Backup.create(tmp_path, ledger.genesis)
+    found.storage.write("backup.json", replace(found.contents, epoch=request.param).encode())
+    copy(found, ledger)
+    return found
+
+
+@pytest.fixture
+def restored(backup):
+    backup.write_restorations(decisions := decide(backup))
+    record_restored_nodes(backup, decisions[0], [1])
+    return decisions
+
+
+def test_an_old_majority_is_refused_until_the_restore_is_withdrawn(backup, restored, tmp_path):
+    ledger = SplitLedger(4, restored, (), ())
+    with pytest.raises(BackupError, match=r"rehearsal.* delete RESTORED_NODES"):
+        copy(backup, ledger)
+    assert (backup.contents.tree.size, backup.restorations) == (2, restored)
+    (tmp_path / "RESTORED_NODES").unlink()
+    assert [*copy(backup, ledger).skipped] == ["1"]
+    assert (backup.contents.tree.size, backup.restorations) == (4, ())
+
+
+@pytest.mark.parametrize("size", [2, 3])
+def test_reading_from_restored_nodes_binds_a_backup(backup, size):
+    decisions = decide(backup)
+    copy(backup, ledger := SplitLedger(size, (), (), (), decisions, decisions))
+    assert ledger.read_from <= {"4"}
+    with pytest.raises(BackupError, match="follows the restore after record 2"):
+        copy(backup, SplitLedger(4, (), (), ()), quorum=1)
+    assert (backup.contents.tree.size, backup.restorations) == (size, decisions)
+
+
+def test_a_failed_run_removes_no_decision(backup):
+    backup.write_restorations(decisions := decide(backup))
+    with pytest.raises(BackupError, match="different log"):
+        copy(backup, SplitLedger(4, (), (), (), others="123"))
+    assert backup.restorations == decisions
+
+
+@pytest.mark.parametrize("quorum", [None, 1])
+def test_one_lying_node_neither_stops_nor_binds_a_backup(backup, restored, quorum):
+    for size, lie in enumerate((decide(backup, 9), None, ()), 3):
+        assert [*copy(backup, SplitLedger(size, lie, restored, restored), quorum).skipped] == ["1"]
+        assert (backup.contents.tree.size, backup.restorations) == (size, restored)
+
+
+def test_one_source_cannot_pass_on_what_old_nodes_have_signed(backup, restored):
+    ledger = SplitLedger(4, restored, restored, (), (), others="2")
+    with pytest.raises(BackupError, match="fewer than 2 restored nodes"):
+        copy(backup, ledger)
+    steps = [SimpleNamespace(leaf_index=x, checkpoint=ledger.checkpoints[x]) for x in (1, 2)]
+    sources = find_sources(ledger, UsedDecisions.of(backup), None)
+    assert confirmed_steps(ledger, sources, steps) == steps[:1]
+    ledger.others = "34"
+    assert confirmed_steps(ledger, sources, steps) == steps
+
+
+def test_a_later_plan_of_another_copy_replaces_one_that_never_ran(backup, restored):
+    rival = decide(backup, 9)
+    copy(backup, SplitLedger(4, restored, rival, rival))
+    assert UsedDecisions.of(backup) == UsedDecisions(rival, can_withdraw=False)
+
+
+def test_a_restore_during_a_run_ends_it(backup):
+    def restore_meanwhile(sequence, **_):
+        backup.write_restorations(decisions := decide(backup))
+        record_restored_nodes(backup, decisions[0], [1])
+        return FakeLedger.blocks(ledger, sequence)
+
+    ledger = FakeLedger(4)
+    ledger.blocks = restore_meanwhile
+    with pytest.raises(BackupError, match="from before the ledger's last restore"):
+        copy(backup, ledger)
+    assert backup.contents.tree.size == 2
+
+
+def test_a_damaged_manifest_does_not_withdraw_a_restore(backup, restored):
+    backup.storage.write("backup.json", b"")
+    assert UsedDecisions.of_damaged(backup.storage).decisions == restored
