@@ -11,16 +11,17 @@ from typing import Final, Self
 import typer
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.profile import FILE_NAME, write_profile
+from tallystick.profile import FILE_NAME, find_profile, write_profile
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_admin.bundles import CA_PATH, Bundle
+from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_cli.support.provider_proofs import ProviderProof, save_proofs
 from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import PublicKey
-from tallystick_node.config import CONFIG_FILE
+from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
-from tallystick_node.peers.identity import CA_CERTIFICATE_FILE, GENESIS_FILE
+from tallystick_node.peers.identity import CA_CERTIFICATE_FILE, GENESIS_FILE, NodeIdentity
 
 # Separate from the request, which the founder may move away in order to send it.
 OPERATOR_FILE: Final = "operator.json"
@@ -100,6 +101,23 @@ def try_write_profile(files: ProfileFiles, directory: Path, key_file: str | None
         typer.echo(f"Warning: no profile was written ({error}). {advice}", err=True)
         return None
     return folder
+
+
+def replace_lost_profile(directory: Path, named: Path | None, key: Path | None) -> Path | None:
+    """Writes a profile for a restored node and returns its folder, unless a profile has survived.
+
+    The profile only names the operator's key file.
+    """
+    known = (find_profile(named), find_profile(directory.resolve().parent))
+    if any(each and each.exists() for each in known):
+        return None
+    config = NodeConfig.load(directory)
+    identity = NodeIdentity.load(directory, config.raft_id)
+    members = config.membership(identity.genesis, identity.nodes).members.values()
+    endpoints = tuple(each.client_address for each in members if each.client_address)
+    files = ProfileFiles(identity.genesis_bytes, identity.ca_pem, endpoints, ())
+    key = (key or Path(OPERATOR_KEY_FILE)).absolute()
+    return try_write_profile(files, directory, str(key) if key.is_file() else None)
 
 
 def profile_facts(folder: Path | None) -> list[tuple[str, str]]:

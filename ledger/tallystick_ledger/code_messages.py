@@ -79,7 +79,7 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Check the result of the record that failed.",
     ),
     "UNKNOWN_KIND": (
-        "The record kind is unknown.",
+        "The record kind is unknown, or needs a newer rules version.",
         "Check with `tallystick rules show` whether the ledger needs newer rules for it.",
     ),
     "UNKNOWN_FLAGS": ("The record has a flag that its kind does not support.", _FIX_REQUEST),
@@ -333,7 +333,7 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Wait for the limit to reset, or raise it with an OWNER key.",
     ),
     "CAP_EXCEEDED": (
-        "The principal or rate card has reached a quota set by the genesis or the ledger format.",
+        "A unit has reached its ceiling, or a principal or rate card has reached a quota.",
         "Close or remove unused objects of this type, or spread the load over more principals.",
     ),
     "UNPRICED": (

@@ -16,7 +16,7 @@ from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
-from tallystick_admin.commands.audit_decisions import read_decisions, require_in_office
+from tallystick_admin.commands.audit_decisions import read_decisions, require_in_office, superseding
 from tallystick_admin.commands.audit_start import (
     describe_trust,
     resumed_start,
@@ -192,6 +192,7 @@ class AuditedSource:
         restorations: The operators' restore decisions.
         given_up: Signed files that cover records discarded by a restore.
         start: Where the audit of an archive started.
+        superseded_by: The first restore that the audited node has missed.
     """
 
     source: Path | str
@@ -200,6 +201,7 @@ class AuditedSource:
     restorations: Sequence[Restoration]
     given_up: Sequence[tuple[SignedTreeHead, Restoration]]
     start: Trusted | None = None
+    superseded_by: Restoration | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -380,7 +382,8 @@ def _audit(
         ) from error
     require_in_office(notes, found.offices, is_doubted=bool(paths or given_up))
     began = start if backup and backup.contents.epoch else None
-    return AuditedSource(opened.name, trusted, found, restorations, given_up, began)
+    missed = superseding(source, notes)
+    return AuditedSource(opened.name, trusted, found, restorations, given_up, began, missed)
 
 
 def _audit_backup(
@@ -490,5 +493,9 @@ def _build_report(audited: AuditedSource) -> Report:
     for each, restoration in given_up:
         gone = counted(each.size - restoration.size, "envelope")
         facts.append(("discarded", f"{gone} that {each.name} covers"))
+    if (missed := audited.superseded_by) and found.tree_size > missed.size:
+        data["discarded_after"] = last_kept = missed.last_sequence
+        gone = counted(found.tree_size - missed.size, "envelope")
+        facts.append(("discarded", f"this node's {gone} after record {last_kept:,}"))
     after = f" after record {start.last_sequence:,}" if start.epoch else ""
     return Report(data, f"Audit passed: every record{after} follows the rules.", facts)

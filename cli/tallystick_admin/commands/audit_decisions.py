@@ -11,6 +11,7 @@ from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.offices import Offices
+from tallystick_node.peers.identity import INCARNATION_FILE, RESTORED_FILE
 
 
 def read_decisions(path: Path, history: History) -> tuple[Note, ...]:
@@ -29,6 +30,14 @@ def read_decisions(path: Path, history: History) -> tuple[Note, ...]:
     except ProofError as error:
         raise CommandFailed(f"{path} is not a valid restore decision: {error}.") from error
     return notes
+
+
+def superseding(source: Path, notes: Sequence[Note]) -> restore.Restoration | None:
+    """Returns the first decision that a node's directory lacks, or None for any other source."""
+    if not notes or not (source / INCARNATION_FILE).is_file():
+        return None
+    own = read_text(path) if (path := source / RESTORED_FILE).is_file() else ""
+    return next((restore.Restoration.parse(x.text) for x in notes if x.text not in own), None)
 
 
 def require_in_office(notes: Sequence[Note], offices: Offices, *, is_doubted: bool) -> None:

@@ -35,7 +35,12 @@ from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import MAX_NODES, MAX_RAFT_ID
 from tallystick_ledger.signing.keys import is_acceptable_key
 from tallystick_node.admin.join import FEWEST_DIGITS, FORMAT, complete_join, matches_fingerprint
-from tallystick_node.admin.key_backup import back_up_keys, backup_advice, try_back_up_keys
+from tallystick_node.admin.key_backup import (
+    WHAT_TO_SAVE,
+    back_up_keys,
+    backup_advice,
+    try_back_up_keys,
+)
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import NodeError
@@ -230,6 +235,8 @@ def install(
     ).print(as_json=as_json)
     if kept is None or not (as_json or bundle.has_keys):
         typer.echo(warning, err=True)
+    elif not as_json:  # `prepare` has written a key backup too
+        typer.echo(WHAT_TO_SAVE, err=True)
 
 
 def _key_notes(bundle: Bundle, own: FounderOperator | None) -> dict[PublicKey, str]:

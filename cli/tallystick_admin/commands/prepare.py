@@ -51,7 +51,7 @@ from tallystick_cli.support.providers import provider_name
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.rules import DEFAULT
-from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES, WHAT_TO_SAVE
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
 from tallystick_node.peers.identity import GENESIS_FILE
@@ -400,7 +400,8 @@ def _build_report(
         | operator_data(genesis),
         f"Open the ports in {directory / _PORTS_FILE}. Move each bundle to its host over a secure "
         "channel, and run `tallystick node install BUNDLE DIRECTORY` there. Keep everything in "
-        f"{directory} secret except {CLIENT_DIRECTORY}/, which is the profile for clients.",
+        f"{directory} secret except {CLIENT_DIRECTORY}/, which is the profile for clients. "
+        f"{WHAT_TO_SAVE} Your profile's folder is {directory}.",
         [("ledger", ledger_id), *operator_facts(genesis, notes)],
         table=Table(("node", "host", "bundle", "fingerprint"), rows),
     )

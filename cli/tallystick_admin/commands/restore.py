@@ -14,6 +14,7 @@ from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_start import describe_trust
 from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
 from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.founder_profile import profile_facts, replace_lost_profile
 from tallystick_admin.restore import advice
 from tallystick_admin.restore.damage import describe_damage
 from tallystick_admin.restore.ledger import Callbacks, Outcome, Request, Verified, restore_ledger
@@ -213,7 +214,12 @@ class _Report:
     def _describe(self, verified: Verified) -> None:
         surveyed, kept = verified.surveyed, verified.kept_nodes
         self._data, self._facts = data, facts = _describe_data_loss(verified)
-        facts += [("warning", each) for each in verified.doubts]
+        warnings = verified.running.warnings
+        if verified.running.ahead:
+            location = verified.plan.facts.location
+            warnings.append(advice.save_later_records(location, self._options.profile))
+        data["running_warnings"] = warnings
+        facts += [("warning", each) for each in (*warnings, *verified.doubts)]
         describe_damage(surveyed, data, facts)
         if surveyed.backup.contents.epoch is not None:
             describe_trust(surveyed.start, data, facts)
@@ -249,6 +255,9 @@ class _Report:
         known = ""
         if plan.later_end:
             known = f", {counted(plan.later_end.size - end.size, 'envelope')} at least"
+        if ahead := verified.running.ahead:
+            reported = max(each.next_sequence for each in ahead) - 1 - last
+            known += f", although a running node reports {counted(reported, 'later record')}"
         typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
     def print(self, request: Request, outcome: Outcome) -> None:
@@ -268,6 +277,10 @@ class _Report:
             summary += f" But first: {' '.join(created.problems)}" if created.problems else ""
         if request.is_rehearsal:
             facts.append(("rehearsal", "nothing was written to the backup"))
+        elif created:
+            profile = replace_lost_profile(request.nodes[0], request.profile, request.operator_key)
+            data["profile"] = profile and str(profile)
+            facts += profile_facts(profile)
         self._options.report(data, summary, facts)
 
 
@@ -278,7 +291,7 @@ def _describe_start(epoch: int | None) -> str:
 
 
 def _describe_data_loss(verified: Verified) -> tuple[dict[str, object], Lines]:
-    """Describes the backup, and the records that it lacks according to users or other signers."""
+    """Describes the backup, and the records that it lacks according to users, signers or nodes."""
     found, lost, later = verified.surveyed.backup, verified.lost, verified.plan.later_end
     data, facts = describe_backup(found)
     size, last = found.contents.tree.size, found.contents.next_sequence - 1
@@ -296,6 +309,12 @@ def _describe_data_loss(verified: Verified) -> tuple[dict[str, object], Lines]:
         envelopes, sequence = later.size - size, later.last_sequence
         missing.append({"file": RESTORED_FILE, "envelopes": envelopes, "sequence": sequence})
         facts.append(("missing", noted))
+    for node in verified.running.ahead:
+        name, sequence = f"node {node.raft_id} at {node.address}", node.next_sequence - 1
+        envelopes = max(0, node.tree_size - size)
+        missing.append({"file": name, "envelopes": envelopes, "sequence": sequence})
+        records = f"{counted(sequence - last, 'record')}, {last + 1:,} to {sequence:,}"
+        facts.append(("missing", f"{records}, according to the running {name} (not proved)"))
     if not missing:
         facts.append(("missing", "nothing, according to the files provided"))
     return data, facts

@@ -2,6 +2,8 @@
 
 import shlex
 from collections.abc import Collection, Iterator
+from itertools import count
+from pathlib import Path
 from typing import Final
 
 from tallystick.errors import InvalidArgument
@@ -104,6 +106,22 @@ def alternatives(plan: Plan) -> Iterator[str]:
             f"`{_recover_command(each, absent)}`. If its keys are lost, "
             f"{describe_removal_commands(each)}."
         )
+
+
+def save_later_records(location: str, profile: Path | None) -> str:
+    """Returns how to fetch the records that only a minority of the nodes has."""
+    is_directory = Path(location).is_dir()
+    name = Path(location).resolve() if is_directory else "backup"
+    copy = next(path for each in count(2) if not Path(path := f"{name}-{each}").exists())
+    words = ["tallystick", "backup", copy, "-k", "auditor", "--quorum", "1"]
+    fetch = shlex.join([*words, "--profile", str(profile)] if profile else words)
+    first = f"download the backup to {copy}"
+    if is_directory:
+        first = f"run `{shlex.join(['cp', '-a', str(name), copy])}`"
+    return (
+        f"To save the later records, {first}, and then run `{fetch}` with your AUDIT key. Only one "
+        "node vouches for them. To keep them in the ledger, all operators restore from that copy."
+    )
 
 
 def _recover_command(raft_id: int, absent: Collection[int] = ()) -> str:

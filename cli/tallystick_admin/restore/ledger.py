@@ -34,7 +34,8 @@ from tallystick_admin.restore.plan import (
     is_open,
     without_abandoned,
 )
-from tallystick_admin.restore.signer import read_operator_key, require_ledger_down
+from tallystick_admin.restore.running_nodes import RunningNodes, find_running_nodes
+from tallystick_admin.restore.signer import read_operator_key
 from tallystick_admin.signed_files import read_signed, signed_roots
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.genesis import Genesis
@@ -109,6 +110,7 @@ class Verified:
         lost: The signed files that lie beyond the backup's end.
         kept_nodes: The Raft IDs of the valid key backups.
         doubts: Warnings about earlier decisions.
+        running: The nodes that still run. They are asked only for a signer, or to show a plan.
     """
 
     surveyed: Survey
@@ -117,6 +119,7 @@ class Verified:
     lost: Sequence[SignedTreeHead]
     kept_nodes: Sequence[int]
     doubts: Sequence[str]
+    running: RunningNodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,7 +256,10 @@ class _Restore:
         if request.is_check:
             damage.require_signed_end(surveyed, facts)
         kept_nodes = check_key_backups(found, request.kept)
-        return Verified(surveyed, history, plan, lost, kept_nodes, doubts)
+        running = RunningNodes(facts.membership)
+        if request.operator_key or (request.is_check and plan.decision and not plan.created):
+            running = find_running_nodes(found, request.profile)
+        return Verified(surveyed, history, plan, lost, kept_nodes, doubts, running)
 
     def _later_memberships(self, found: Backup, given: History) -> list[Membership]:
         histories = [given, read_members(found, found.genesis)[1]]
@@ -332,7 +338,7 @@ class _Restore:
         key = read_operator_key(found, plan.facts.present.operators, key_file)
         signed = steps.sign(plan, key, intent)
         if signed is not plan:
-            require_ledger_down(found, key, self._request.profile)
+            verified.running.require_ledger_down(intent.absent)
             if signed.needs_proof:
                 self._callbacks.on_upgrade_needed()
             self._callbacks.confirm(verified, signed)

@@ -42,7 +42,7 @@ from tallystick_cli.support.session import Session
 from tallystick_ledger.codes import Code
 from tallystick_ledger.config.toml_json_parsing import did_you_mean
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.ids import AccountId, HoldId
+from tallystick_ledger.ids import AccountId, HoldId, issuance_account
 from tallystick_ledger.proofs.cross_ledger import reference_of
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
@@ -57,7 +57,9 @@ _RAW_COLUMNS = ("sequence>", "time", "kind", "result", "fields")
 @app.command()
 def history(
     options: Options,
-    account: Annotated[str, typer.Argument(help="Account whose history to list, by name or ID.")],
+    account: Annotated[
+        str, typer.Argument(help="Account or unit whose history to list, by name or ID.")
+    ],
     limit: Annotated[
         int, typer.Option("--limit", "-n", min=1, help="Maximum number of records to list.")
     ] = 50,
@@ -106,6 +108,8 @@ def history(
     """
     period = parse_period(since, until, zone)
     matches = partial(_has_reference, None if reference is None else _reference_numbers(reference))
+    if account in (book := options.book()).units and account not in book.accounts:
+        account = issuance_account(book.units[account].id).hex()
     with options.session(owner=account) as opened:
         account_id = opened.book.account(account)
         other = opened.book.account(counterparty) if counterparty else None

@@ -1,6 +1,6 @@
 """`tallystick unit`: commands that register currencies and tokens, and bound their issuers."""
 
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -8,7 +8,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.limits import UNIT_CHECK_S
 from tallystick_cli.support.address_book import ReplaceOption, UnitEntry
 from tallystick_cli.support.amounts import AmountCommand
-from tallystick_cli.support.consequences import review
+from tallystick_cli.support.consequences import review, successor_warning
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report, Table
@@ -17,6 +17,12 @@ from tallystick_cli.support.providers import Providers
 from tallystick_cli.support.session import issuer_matcher
 
 app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tokens.")
+
+_UNBOUNDED: Final = (
+    "{0} has no ceiling, and its issuer cannot be replaced if its key is lost or stolen. Under "
+    "rules version 4, a quorum runs `tallystick unit ceiling AMOUNT {0}`, and the issuer runs "
+    "`tallystick unit allow-replacement {0}`."
+)
 
 _Symbol = Annotated[
     str, typer.Argument(help="Unit symbol, such as USD: 1 to 16 characters from A-Z 0-9 . - _")
@@ -54,7 +60,7 @@ def new(
     options.signed(
         created.receipt,
         f"Registered {symbol} with {counted(exponent, 'decimal')}.",
-        [("unit", created.hex)],
+        [("unit", created.hex), ("note", _UNBOUNDED.format(symbol))],
         symbol=symbol,
         unit=created.hex,
         exponent=exponent,
@@ -213,4 +219,5 @@ def replace_issuer(
         if row is not None and row.issuer == principal:
             options.report(data, done)
         else:
+            review(Providers.of(opened, None), [], [successor_warning(principal)])
             options.signed(opened.client.units.replace_issuer(unit_id, principal), done, (), **data)

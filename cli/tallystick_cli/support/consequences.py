@@ -15,6 +15,7 @@ from tallystick_cli.support.proposals import describe
 from tallystick_cli.support.providers import Providers
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.records import (
+    Issuer,
     Key,
     KeyOperation,
     Principal,
@@ -65,6 +66,7 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
     if (count, quorum) != (len(powers.operators), powers.quorum):
         warnings += quorum_warnings(count, quorum)
     warnings += minority_warnings(count, quorum, len(powers.operators))
+    warnings += [successor_warning(x.successor) for x in records if isinstance(x, Issuer)]
     warnings += _lower_caps(providers, records)
     warnings += _genesis_warnings(providers, before, after, quorum)
     warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
@@ -85,6 +87,13 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
                 "`tallystick provider remove` revokes all of a provider's keys."
             )
     return warnings
+
+
+def successor_warning(successor: PrincipalId) -> str:
+    return (
+        f"Whoever controls the principal {successor.hex()} can then issue this unit, up to any "
+        "ceiling. Confirm that ID with the successor itself, not with the operator who invited it."
+    )
 
 
 def _lower_caps(providers: Providers, records: _Records) -> Iterator[str]:

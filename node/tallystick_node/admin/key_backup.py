@@ -32,6 +32,11 @@ from tallystick_node.peers.identity import (
 
 KEEP_DIRECTORY: Final = "keep"
 _OFFLINE_KEEP: Final = f"keys/{KEEP_DIRECTORY}"
+WHAT_TO_SAVE: Final = (
+    "For a restore, save four things off this machine: the key backup, your operator key, your "
+    "profile's folder (with its AUDIT key and any CA), and the ledger backup from `tallystick "
+    "backup`."
+)
 KEPT_FILES: Final = (
     CONFIG_FILE,
     GENESIS_FILE,
@@ -81,7 +86,8 @@ def try_back_up_keys(directory: Path) -> tuple[Path | None, str]:
         return None, (
             f"Warning: the key backup {key_backup_path(directory)} cannot be written: "
             f"{error.strerror}. "
-            f"Save the keys elsewhere: tallystick node save-keys {directory} BACKUP_DIRECTORY"
+            f"Save the keys elsewhere: tallystick node save-keys {directory} BACKUP_DIRECTORY\n"
+            f"{WHAT_TO_SAVE}"
         )
     return copy, backup_advice(copy)
 
@@ -104,7 +110,7 @@ def refresh_certificates(directory: Path) -> None:
 def backup_advice(copy: Path) -> str:
     return (
         f"{copy} has a backup of the node's keys. Move it to another disk and keep it secret: you "
-        "need it to recover the node if its disk is lost."
+        f"need it to recover the node if its disk is lost. {WHAT_TO_SAVE}"
     )
 
 

@@ -60,4 +60,7 @@ def survive_the_theft(group) -> None:
         assert operator.units.totals(["USD"])[0].credit_granted == 0
     made, missing = (output for line, output in said.items() if "--reference deposit" in line)
     assert ("50.00 USD" in made, "USD" in missing) == (True, False)
+    look_up = next(line for line in said if "--reference deposit-3" in line)
+    assert "20.00 USD" in group.parties["c"].run(look_up), "a deposit by `issue` is found too"
+    assert "20.00 USD" in group.parties["c"].run("tallystick history USD -k auditor")
     assert "32.50 USD" in group.parties["c"].run("tallystick account show lab-c.usd")

@@ -118,3 +118,23 @@ def test_a_replaced_key_outdates_the_backup_and_leaves_the_profile_movable(found
     assert founders.run("c/moved", "provider list")["complete"]
     founders.run("c/moved", "backup backup -k auditor")
     assert not is_outdated()
+
+
+def test_rules_ceilings_and_issuers_outdate_the_backup(founders):
+    def outdates(parties, line):
+        founders.run("b", "backup backup -k auditor")
+        for party in parties:
+            founders.run(party, line)
+        return "an issuer or a ceiling" in str(founders.run("a", "status")["problems"])
+
+    founders.run("b", "key add auditor --scope audit")
+    founders.sign_all("c")
+    founders.run("c", "principal new bank heir")
+    assert outdates("bc", "rules upgrade ../approvals.txt")
+    assert not outdates("c", "unit new USD --issuer bank")
+    assert outdates("bc", "unit ceiling 5 USD")
+    assert outdates("c", "unit allow-replacement USD -k bank")
+    heir = founders.run("c", "unit consent USD -k heir")["successor"]
+    assert outdates("bc", f"unit replace-issuer USD {heir}")
+    founders.run("c", "account open heir --unit USD")
+    assert not outdates("c", "issue heir.usd 1 USD -k heir")

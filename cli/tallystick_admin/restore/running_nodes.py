@@ -1,0 +1,122 @@
+"""Asks the nodes that still run whether the ledger is down, and what a restore would discard.
+
+A node's status is not signed. What it says about its log is shown to the operator, but never
+enters the plan.
+"""
+
+import secrets
+from collections.abc import Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tallystick import Client
+from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
+from tallystick.keys.keyfile import Signer
+from tallystick.profile import load_profile
+from tallystick.reading.node_status import NodeStatus
+from tallystick_cli.support.formatting import counted, name_nodes
+from tallystick_cli.support.restore_epochs import read_epoch
+from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.ids import NO_ID, PrincipalId
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.backups.files import Backup
+from tallystick_node.backups.used_decisions import UsedDecisions
+from tallystick_node.peers.identity import SEED_BYTES
+
+_ANSWER_WITHIN_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class RunningNodes:
+    """What a profile's addresses have responded.
+
+    Attributes:
+        membership: The newest membership that is known.
+        statuses: The responses.
+        silent_count: How many addresses have not responded.
+        ahead: The nodes that report records after the backup which no restore has discarded.
+    """
+
+    membership: Membership
+    statuses: Sequence[NodeStatus] = ()
+    silent_count: int = 0
+    ahead: Sequence[NodeStatus] = ()
+
+    @property
+    def _voters(self) -> set[int]:
+        """Includes connected peers, which may be new, slow, or behind a load balancer."""
+        running = {each.raft_id for each in self.statuses}
+        running |= {peer.raft_id for x in self.statuses for peer in x.peers if peer.connected}
+        return running - self.membership.learners - self.membership.gone.keys()
+
+    @property
+    def warnings(self) -> list[str]:
+        warning = (
+            f"A majority is reported to be running: {name_nodes(self._voters)}. If that is true, "
+            "a restore starts a second ledger."
+        )
+        return [warning] if len(self._voters) >= self.membership.majority else []
+
+    def require_ledger_down(self, absent: Collection[int]) -> None:
+        """Raises `InvalidArgument` if a majority of the voters is still running.
+
+        Nobody may be able to stop an absent node, so its word does not outweigh a silent majority.
+        """
+        majority = self.membership.majority
+        is_unproved = absent and len(self.statuses) < majority <= self.silent_count
+        if len(self._voters) >= majority and not is_unproved:
+            count = counted(len(self._voters), "node")
+            raise InvalidArgument(
+                f"Cannot restore a running ledger: it still has {count}.",
+                advice="To recover individual nodes, use `tallystick node recover`. If a majority "
+                "is lost, stop the remaining nodes first. To test a backup, use another machine "
+                "without this profile.",
+            )
+
+
+def find_running_nodes(found: Backup, profile: Path | None) -> RunningNodes:
+    """Asks all known addresses. Finds no node if there is no profile."""
+    membership = found.contents.membership(found.genesis)
+    # The requests need no key, and the profile's own may be lost.
+    nobody = Signer(SigningKey(secrets.token_bytes(SEED_BYTES)), PrincipalId(NO_ID))
+    with suppress(TallystickError), Client.from_profile(profile, key=nobody) as client:
+        addresses = {*load_profile(profile).endpoints, *client.endpoints}
+        running: dict[str, NodeStatus] = {}
+        # The nodes, their addresses and the CA may have changed. The client tries addresses in
+        # turn, and each silent one takes a timeout, so wait that long only if a node is up.
+        for timeouts in (1, len(addresses) + 1):
+            with suppress(TallystickError):
+                client.proofs.members(deadline_s=timeouts * _ANSWER_WITHIN_S)
+            addresses.update(client.endpoints)
+            running |= _statuses(client, addresses, found.genesis.ledger_id)
+            if not running:
+                return RunningNodes(membership)
+        with suppress(ConfigurationError):  # the profile has no genesis
+            membership = max(membership, client.node_history.newest, key=lambda each: each.number)
+        statuses = sorted(running.values(), key=lambda each: each.raft_id)
+        ahead = [each for each in statuses if _is_ahead(client, each, found)]
+        return RunningNodes(membership, statuses, len(addresses) - len(running), ahead)
+    return RunningNodes(membership)
+
+
+def _is_ahead(client: Client, node: NodeStatus, found: Backup) -> bool:
+    if node.next_sequence <= found.contents.next_sequence:
+        return False
+    used = UsedDecisions.of(found)
+    epoch = None if used.can_withdraw else read_epoch(client, node)
+    return epoch is None or used.admits(epoch.decisions)
+
+
+def _statuses(
+    client: Client, addresses: Collection[str], ledger_id: bytes
+) -> dict[str, NodeStatus]:
+    def ask(address: str) -> NodeStatus | None:
+        with suppress(TallystickError):
+            return client.status(address, deadline_s=_ANSWER_WITHIN_S)
+        return None
+
+    with ThreadPoolExecutor(len(addresses)) as threads:
+        return {x.address: x for x in threads.map(ask, addresses) if x and x.ledger_id == ledger_id}
