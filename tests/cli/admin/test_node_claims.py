@@ -1,0 +1,58 @@
+"""What one node claims decides neither what `status` counts nor whether operators may restore."""
+
+from dataclasses import replace
+
+import pytest
+from tests.ledger.governance.membership_history import Ledger
+
+from tallystick.errors import InvalidArgument
+from tallystick.reading.node_status import PeerInfo, decode_status
+from tallystick_admin.restore.running_nodes import RunningNodes
+from tallystick_cli.support.cluster_health import ClusterHealth, Probe, exclude_other_epochs
+from tallystick_cli.support.restore_epochs import NodeEpoch
+from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_proto.v1 import ledger_pb2 as pb
+
+OLD = NodeEpoch.of(())
+NEW, LAST = (
+    NodeEpoch.of([Note(Restoration("ledger", 1, bytes(32), 1, time_ns).encode(), ())])
+    for time_ns in (1, 2**64 - 1)
+)
+
+
+def status(raft_id, index=1):
+    said = pb.GetStatusResponse(
+        raft_id=raft_id, tree_size=1, commit_index=index, applied_index=index
+    )
+    return decode_status(said, f"host:{raft_id}")
+
+
+@pytest.mark.parametrize(
+    ("epochs", "counted", "problem"),
+    [
+        ([NEW, NEW, OLD, OLD, OLD], {1, 2}, "Node 3 at host:3 is superseded"),
+        ([NEW, OLD], {1}, "Node 2 at host:2 is superseded"),
+        ([OLD, OLD, LAST], {1, 2}, "Node 3 at host:3 reports a later restore epoch"),
+        ([NEW, NEW, None], {1, 2}, "no valid restore epoch"),
+    ],
+)
+def test_status_counts_one_restore_epoch(epochs, counted, problem):
+    probes = [
+        Probe("", status(raft_id, 1 if raft_id in counted else 20), epoch=epoch)
+        for raft_id, epoch in enumerate(epochs, 1)
+    ]
+    health = ClusterHealth(exclude_other_epochs(probes, b""), frozenset(range(1, 6)))
+    assert (health.active, health.lag) == (counted, dict.fromkeys(counted, 0))
+    assert problem in next(health.problems(0))
+
+
+def test_an_absent_node_that_invents_peers_only_causes_a_warning():
+    liar = replace(status(3), peers=(PeerInfo(1, True, 0, ""),))
+    running = RunningNodes(Membership.from_genesis(Ledger().genesis), [liar], silent_count=2)
+    running.require_ledger_down({3})
+    assert "nodes 1 and 3" in running.warnings[0]
+    for proved in (replace(running, silent_count=0), replace(running, statuses=[liar, status(1)])):
+        with pytest.raises(InvalidArgument, match="running ledger"):
+            proved.require_ledger_down({3})
