@@ -180,16 +180,19 @@ class Replica:
             self.fitness,
             operators,
             InboundCallbacks(self._deliver, self._wait_for_room),
-            PeerCallbacks(
-                self._on_unreachable,
-                self._on_refused,
-                self.fitness.on_removed,
-                self._alarms.on_other_epoch,
-            ),
+            self._peer_callbacks(),
             self.fitness.health_probe,
             sign_checkpoint,
         )
         self._export_indexes()
+
+    def _peer_callbacks(self) -> PeerCallbacks:
+        return PeerCallbacks(
+            self._on_unreachable,
+            self._on_refused,
+            self.fitness.on_removed,
+            self._alarms.on_other_epoch,
+        )
 
     def _export_indexes(self) -> None:
         gauges = self._metrics.replica

@@ -218,5 +218,5 @@ def test_a_repair_asks_a_majority_about_restores(home: Path, tmp_path: Path) -> 
     run("backup", backup, "-k", "auditor")
     (backup / "genesis.bin").unlink()
     lose(home, 2, 3)
-    assert "was restored" in refused("backup", backup, "--repair", "-k", "auditor")
+    assert "but 2 must" in refused("backup", backup, "--repair", "-k", "auditor")
     assert not (backup / "genesis.bin").exists()
