@@ -17,15 +17,22 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import Client
-from tallystick.errors import AccessDenied, ArchiveUnavailable, TallystickError
-from tallystick_admin.backup_sources import Sources, confirmed_steps, find_sources
+from tallystick.errors import ArchiveUnavailable, LedgerForked, TallystickError
+from tallystick_admin.backup_sources import (
+    Sources,
+    agreed_checkpoint,
+    confirmed_steps,
+    find_sources,
+    is_confirmed,
+)
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import file_name
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, parse_decisions
-from tallystick_node.backups.used_decisions import UsedDecisions, record_source
+from tallystick_node.backups.used_decisions import UsedDecisions, record_source, starts_with
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.notes import parse_members
@@ -64,15 +71,18 @@ def back_up(
         BackupError: No node provided a log that enough nodes signed.
         TallystickError: No node is reachable, or the key may not read the log.
     """
-    sources = find_sources(client, UsedDecisions.of(backup), quorum)
-    endpoints, end, complaints = [*sources.endpoints], sources.end, list[str]()
-    # Any node may respond to the check for divergence, and a skipped node has another log.
-    known = "" if sources.skipped else backup.contents.checkpoint
+    known, majority = (
+        backup.contents.checkpoint,
+        backup.contents.membership(backup.genesis).majority,
+    )
+    sources = find_sources(client, UsedDecisions.of(backup), quorum, majority)
+    _require_unused(client, backup, sources)
+    endpoints, complaints = [*sources.endpoints], list[str]()
     warnings = [f"skipped {address}: {why}" for address, why in sources.skipped.items()]
     warnings += _copy_governance(client, backup, writer, sources)
-    if writer.tree_size > end:
-        _raise_if_diverged(client, known)
-    while end:
+    if writer.tree_size > sources.end_for(endpoints[0]):
+        _raise_if_diverged(client, sources, known)
+    while end := sources.end_for(endpoints[0]):
         try:
             for block, row in _fetch_blocks(client, writer, endpoints[0], end):
                 writer.add(block, row)
@@ -81,26 +91,19 @@ def back_up(
             # A proof has only a majority's signatures, so an explicit quorum must sign the end.
             proof = writer.proof if quorum is None or writer.tree_size < end else None
             proof = proof or _collect_signatures(client, backup, writer, sources, quorum)
-            # A restore may have created nodes since this run began.
-            UsedDecisions.of(backup).require_node(sources.decisions)
+            if Checkpoint.parse(proof.text).root == writer.tree.root():  # or the commit fails
+                warnings += _adopt_epoch(backup, sources, writer.tree_size)
             writer.commit(proof)
-        except (AccessDenied, DamagedBackupError):
+        except DamagedBackupError:
             raise
         except (BackupError, TallystickError, ValueError) as error:
+            sources.raise_if_key_refused(endpoints[0], error)
             writer.roll_back()
             complaints.append(f"{endpoints.pop(0)}: {error}")
             if not endpoints:
-                _raise_if_diverged(client, known)
-                if isinstance(error, ArchiveUnavailable):
-                    raise BackupError(
-                        f"the nodes have deleted record {writer.next_sequence:,}, and cannot read "
-                        "it from their archive. If that archive is lost, start from a node's "
-                        f"files: `tallystick backup {backup.storage} --copy NODE/db`"
-                    ) from error
-                raise BackupError("; ".join((*complaints, *warnings))) from error
+                _raise_if_diverged(client, sources, known)
+                raise _failure(backup, error, [*complaints, *warnings]) from error
         else:
-            _save_decisions(backup, sources)  # the log has now shown that any others are unused
-            record_source(backup, sources.decisions)
             on_commit()
             if writer.tree_size >= end:
                 break
@@ -108,9 +111,47 @@ def back_up(
     return Copied(warnings, sources.skipped)
 
 
-def _save_decisions(backup: Backup, sources: Sources) -> None:
-    if sources.decisions != parse_decisions(backup.storage.read(RESTORED_FILE), backup.genesis):
+def _failure(backup: Backup, last: Exception, complaints: Sequence[str]) -> BackupError:
+    if isinstance(last, ArchiveUnavailable):
+        return BackupError(
+            f"the nodes have deleted record {backup.contents.next_sequence:,}, and cannot read it "
+            "from their archive. If that archive is lost, start from a node's files: "
+            f"`tallystick backup {backup.storage} --copy NODE/db`"
+        )
+    return BackupError("; ".join(complaints))
+
+
+def _require_unused(client: Client, backup: Backup, sources: Sources) -> None:
+    """Raises `BackupError` if the backup's log continues a restore that the sources lack.
+
+    Releases up to 0.8.0 recorded only in an archive from which restore epoch they had read.
+    """
+    contents, stored, count = backup.contents, backup.restorations, len(sources.decisions)
+    if len(stored) <= count or not contents.checkpoint:
+        return
+    has_grown = Restoration.parse(stored[count].text).size < contents.tree.size
+    if has_grown and not is_confirmed(client, sources, Note.parse(contents.checkpoint)):
+        used = UsedDecisions(stored[: count + 1], can_withdraw=False)
+        raise used.refusal("the nodes are in an earlier restore epoch, and have another log")
+
+
+def _adopt_epoch(backup: Backup, sources: Sources, size: int) -> list[str]:
+    """Stores the decisions of nodes that have signed the log, and returns any warning.
+
+    An unused decision stays until the log has passed its end.
+
+    Raises:
+        BackupError: A restore has created nodes since this run began.
+    """
+    UsedDecisions.of(backup).require_node(sources.decisions)
+    stored = parse_decisions(backup.storage.read(RESTORED_FILE), backup.genesis)
+    unused = stored[len(sources.decisions) :] if starts_with(stored, sources.decisions) else ()
+    is_pending = bool(unused) and size <= Restoration.parse(unused[0].text).size
+    if stored != sources.decisions and not is_pending:
         backup.write_restorations(sources.decisions)
+    record_source(backup, sources.decisions)
+    warning = "removed an unused restore decision, because the nodes have later records"
+    return [warning] if unused and not is_pending else []
 
 
 def _copy_governance(
@@ -118,8 +159,10 @@ def _copy_governance(
 ) -> list[str]:
     """Saves new restore decisions and the members file, and returns any warning."""
     writer.import_restores(sources.decisions)
-    if len(sources.decisions) >= len(backup.restorations):
-        _save_decisions(backup, sources)
+    if sources.decisions != (stored := backup.restorations) and starts_with(
+        sources.decisions, stored
+    ):
+        backup.write_restorations(sources.decisions)
     # Read the saved file first, so that a slow run cannot overwrite a newer one in a bucket.
     name = file_name(backup.genesis.ledger_id)
     saved, members = backup.storage.read(name), client.proofs.members()
@@ -141,12 +184,17 @@ def _copy_governance(
     return []
 
 
-def _raise_if_diverged(client: Client, known: str) -> None:
+def _raise_if_diverged(client: Client, sources: Sources, known: str) -> None:
     """Raises `LedgerForked` or `LedgerRestored` if the ledger's log is not a continuation of the
     backup.
     """
-    if known:
-        client.proofs.checkpoint(since=Note.parse(known), quorum=1)
+    if not known:
+        return
+    own = Note.parse(known)
+    if not sources.skipped and {*sources.endpoints} <= {*client.endpoints}:
+        client.proofs.checkpoint(since=own, quorum=1)  # to which any node may respond
+    elif (agreed := agreed_checkpoint(client, sources, own)) and agreed.text != own.text:
+        raise LedgerForked(known, agreed.encode())
 
 
 def fetch_page(client: Client, endpoint: str, sequence: int) -> Sequence[tuple[bytes, bytes]]:

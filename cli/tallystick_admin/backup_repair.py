@@ -14,9 +14,9 @@ from functools import partial
 from tallystick_core import block_header
 
 from tallystick import Client
-from tallystick.errors import AccessDenied, TallystickError
+from tallystick.errors import TallystickError
 from tallystick_admin.backup import fetch_page
-from tallystick_admin.backup_sources import confirmed_steps, find_sources
+from tallystick_admin.backup_sources import Sources, confirmed_steps, find_sources
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
@@ -58,7 +58,7 @@ def repair(
     is_confirmed = confirmed_steps(client, sources, members.steps) == members.steps
     repaired = list[str]()
     with suppress(BackupError):  # the survey has more sources, and reports what remains
-        repaired += _replace_log_files(client, Backup(storage), pace)
+        repaired += _replace_log_files(client, sources, Backup(storage), pace)
     scope = Scope(
         Start.ANY_SNAPSHOT,
         read_days=None,
@@ -66,7 +66,7 @@ def repair(
         read_members=lambda _: members if is_confirmed else None,
         restores=sources.decisions,
         copies=copies,
-        nodes=[partial(_blocks_of_node, client, pace, each) for each in sources.endpoints],
+        nodes=[partial(_blocks_of_node, client, sources, pace, each) for each in sources.endpoints],
         on_epoch=on_epoch,
     )
     return repaired + repair_from(storage, scope, accept_loss=accept_loss, is_agreed=True)
@@ -128,7 +128,9 @@ def _check_new_restores(storage: Storage, reported: Sequence[Note], *, is_truste
         raise BackupError(f"the backup contradicts the node's restore decision: {error}") from error
 
 
-def _replace_log_files(client: Client, backup: Backup, pace: Throttle) -> Iterator[str]:
+def _replace_log_files(
+    client: Client, sources: Sources, backup: Backup, pace: Throttle
+) -> Iterator[str]:
     """Fetches the damaged log files of an intact manifest, which needs no replay."""
     with backup.lock():
         for part in backup.contents.parts:
@@ -137,13 +139,13 @@ def _replace_log_files(client: Client, backup: Backup, pace: Throttle) -> Iterat
             except DamagedBackupError:
                 if part.slot:  # under an outdated manifest, the slot has newer log
                     continue
-                _from_any_node(client, part.name, partial(_fetch, client, backup, part, pace))
+                _from_any_node(sources, part.name, partial(_fetch, client, backup, part, pace))
                 backup.verify(part)
                 yield part.name
 
 
 def _blocks_of_node(
-    client: Client, pace: Throttle, endpoint: str, sequence: int
+    client: Client, sources: Sources, pace: Throttle, endpoint: str, sequence: int
 ) -> Iterator[bytes]:
     try:
         while True:
@@ -153,21 +155,20 @@ def _blocks_of_node(
                 sequence = next_sequence(block)
                 time.sleep(pace.rest_s(len(block)))
                 yield block
-    except AccessDenied:
-        raise
-    except (BackupError, TallystickError, ValueError):
-        return
+    except (BackupError, TallystickError, ValueError) as error:
+        sources.raise_if_key_refused(endpoint, error)
 
 
-def _from_any_node(client: Client, name: str, fetch: Callable[[str], None]) -> None:
+def _from_any_node(sources: Sources, name: str, fetch: Callable[[str], None]) -> None:
     """Calls `fetch` with each node's endpoint until it succeeds."""
     complaints = []
-    for endpoint in client.endpoints:
+    for endpoint in sources.endpoints:
         try:
             fetch(endpoint)
-        except (AccessDenied, StorageError):
+        except StorageError:
             raise
         except (NodeError, TallystickError, ValueError) as error:
+            sources.raise_if_key_refused(endpoint, error)
             complaints.append(f"{endpoint}: {error}")
         else:
             return

@@ -334,7 +334,7 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "CAP_EXCEEDED": (
         "A unit has reached its ceiling, or a principal or rate card has reached a quota.",
-        "Close or remove unused objects of this type, or spread the load over more principals.",
+        "Have the ceiling raised, remove unused objects, or use more principals.",
     ),
     "UNPRICED": (
         "The rate card or quote has no price for this model or for one of the meters used.",

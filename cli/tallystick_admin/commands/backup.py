@@ -4,6 +4,7 @@ Suitable for cron: it exits with 0 on success, or with 1 and one line on standar
 """
 
 import math
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -24,7 +25,7 @@ from tallystick.errors import (
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.archiving import collect_signatures, extend_archive
-from tallystick_admin.backup import MIB, back_up
+from tallystick_admin.backup import MIB, Copied, back_up
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.backup_repair import repair, repair_from
 from tallystick_admin.commands.audit import open_store
@@ -58,6 +59,9 @@ from tallystick_node.process_setup import processor_count
 from tallystick_node.salvage.survey import Scope, Start, has_backup_files
 from tallystick_node.storage import Store
 from tallystick_node.throttle import Throttle
+
+# Nodes take a reported backup for current, so a longer run first copies what has arrived since.
+_LONG_RUN_S: Final = 10.0
 
 _UNSIGNED: Final = (
     "by no node: the newest records are valid, but only --signed files can confirm them"
@@ -157,7 +161,7 @@ def backup(
         found = _open(storage, opened.client.genesis)
         before = found.contents
         if not follow:
-            _copy(opened.client, found, Throttle(rate * MIB), quorum)
+            _copy_and_report(opened.client, found, Throttle(rate * MIB), quorum)
     if follow:
         Follower(options, found, Throttle(rate * MIB), quorum, every).run()
     else:
@@ -305,7 +309,15 @@ def _print_repaired(names: Sequence[str]) -> None:
         typer.echo(f"tallystick: repaired {for_terminal(name)}", err=True)
 
 
-def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:
+def _copy_and_report(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:
+    began_s = time.monotonic()
+    copied = _copy(client, found, pace, quorum)
+    if time.monotonic() - began_s > _LONG_RUN_S:
+        copied = _copy(client, found, pace, quorum)
+    client.proofs.report_backup(skip=copied.skipped)
+
+
+def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> Copied:
     threads = processor_count()
     try:
         with progress("copying the log") as advance:
@@ -335,7 +347,7 @@ def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> 
         ) from error
     for warning in copied.warnings:
         typer.echo(f"tallystick: {for_terminal(warning)}", err=True)
-    client.proofs.report_backup(skip=copied.skipped)
+    return copied
 
 
 def describe_extent(found: Backup) -> str:

@@ -41,6 +41,10 @@ _USED_DECISION: Final = (
     "notice this restore: move the new directories aside, and restore all nodes with --decide "
     "--replace."
 )
+_UNRECORDED: Final = (
+    "This restore could not be recorded in the backup, which would therefore still accept the log "
+    "of old nodes. Keep backups off until their profile reaches a majority of restored nodes."
+)
 _LACKS_CHANGE: Final = (
     "The backup's members file lacks membership change {}, which clients need to verify the nodes. "
     "Back up again, or pass a newer file with --members."
@@ -216,8 +220,7 @@ class _Report:
         self._data, self._facts = data, facts = _describe_data_loss(verified)
         warnings = verified.running.warnings
         if verified.running.ahead:
-            location = verified.plan.facts.location
-            warnings.append(advice.save_later_records(location, self._options.profile))
+            warnings.append(advice.save_later_records(verified.plan, self._options.profile))
         data["running_warnings"] = warnings
         facts += [("warning", each) for each in (*warnings, *verified.doubts)]
         describe_damage(surveyed, data, facts)
@@ -273,6 +276,8 @@ class _Report:
             facts += [("warning", _USED_DECISION)] if created.is_repeated else []
             count = counted(len(created.starts), "node")
             summary = f"Restored {count}. {advice.next_step(plan)}"
+            facts += [] if outcome.is_recorded else [("warning", _UNRECORDED)]
+            data["recorded"] = outcome.is_recorded and not request.is_rehearsal
             data["warnings"] = created.problems
             summary += f" But first: {' '.join(created.problems)}" if created.problems else ""
         if request.is_rehearsal:

@@ -12,6 +12,7 @@ from tallystick_admin.restore.plan import End, Facts, Plan, Stage, may_be_absent
 from tallystick_cli.support.formatting import counted, name_nodes
 from tallystick_cli.support.group import describe_removal_commands
 from tallystick_ledger.governance.restore_terms import NodeList
+from tallystick_node.backups.used_decisions import RESTORED_NODES_FILE
 
 UPGRADE_FIRST: Final = (
     "Keys from the genesis do not suffice for this restore, so releases up to 0.6.0 cannot verify "
@@ -108,8 +109,9 @@ def alternatives(plan: Plan) -> Iterator[str]:
         )
 
 
-def save_later_records(location: str, profile: Path | None) -> str:
+def save_later_records(plan: Plan, profile: Path | None) -> str:
     """Returns how to fetch the records that only a minority of the nodes has."""
+    location = plan.facts.location
     is_directory = Path(location).is_dir()
     name = Path(location).resolve() if is_directory else "backup"
     copy = next(path for each in count(2) if not Path(path := f"{name}-{each}").exists())
@@ -118,6 +120,8 @@ def save_later_records(location: str, profile: Path | None) -> str:
     first = f"download the backup to {copy}"
     if is_directory:
         first = f"run `{shlex.join(['cp', '-a', str(name), copy])}`"
+    if plan.created:
+        first += f", delete {RESTORED_NODES_FILE} in the copy if they are an old node's"
     return (
         f"To save the later records, {first}, and then run `{fetch}` with your AUDIT key. Only one "
         "node vouches for them. To keep them in the ledger, all operators restore from that copy."

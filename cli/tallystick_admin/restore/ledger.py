@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from tallystick.errors import InvalidArgument, TallystickError
@@ -51,7 +52,7 @@ from tallystick_node.backups.files import Backup, BackupError, DamagedBackupErro
 from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
 from tallystick_node.backups.missing_records import SignedTreeHead, find_missing, split_discarded
 from tallystick_node.backups.restore import is_restored
-from tallystick_node.backups.used_decisions import restored_nodes
+from tallystick_node.backups.used_decisions import mark_used, restored_nodes
 from tallystick_node.consensus.stale_replica import LogEnd
 from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.object_store.storage import Storage, StorageError
@@ -130,12 +131,14 @@ class Outcome:
         verified: The backup, with the plan as it was found.
         plan: The plan as it is now.
         attested_by: The nodes that have signed the operator proof in this run.
+        is_recorded: False if the backup is read-only, and so does not know of the created nodes.
     """
 
     verified: Verified
     plan: Plan
     attested_by: Sequence[int] = ()
     created: CreatedNodes | None = None
+    is_recorded: bool = True
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -327,11 +330,19 @@ class _Restore:
             return outcome
         after = steps.create(plan, intent, nodes_beside(request.nodes[0], plan))
         check_all_signatures(plan.decisions, found.genesis)
-        progress = self._callbacks.progress
-        created = create_nodes(found, plan, request.nodes, surveyed.start.epoch, progress)
-        with suppress(OSError, StorageError):  # creating nodes needs only read access
+        progress, mark = self._callbacks.progress, partial(self._mark_used, plan)
+        created = create_nodes(found, plan, request.nodes, surveyed.start.epoch, progress, mark)
+        try:
             self._commit(surveyed)
+        except (OSError, StorageError):  # creating nodes needs only read access
+            outcome = replace(outcome, is_recorded=False)
         return replace(outcome, plan=after, created=created)
+
+    def _mark_used(self, plan: Plan) -> None:
+        """Keeps old nodes out of the backup, even if creating the next node fails."""
+        if not self._request.is_rehearsal:
+            with suppress(OSError, StorageError):
+                mark_used(self._storage, plan.decisions)
 
     def _sign(self, verified: Verified, intent: steps.Intent, key_file: Path) -> Plan:
         found, plan = verified.surveyed.backup, verified.plan

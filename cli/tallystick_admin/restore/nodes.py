@@ -39,7 +39,12 @@ class CreatedNodes:
 
 
 def create_nodes(
-    found: Backup, plan: Plan, directories: Sequence[Path], snapshot: int, progress: Progress
+    found: Backup,
+    plan: Plan,
+    directories: Sequence[Path],
+    snapshot: int,
+    progress: Progress,
+    on_created: Callable[[], None],
 ) -> CreatedNodes:
     """Checks all directories first, so that none is written if one is unusable."""
     notes, raft_ids = plan.decisions, check_directories(found, plan, directories)
@@ -57,6 +62,7 @@ def create_nodes(
                 snapshot=snapshot,
                 on_downloaded=advance,
             )
+        on_created()
     if local := find_local_cluster(directories[0]):
         local.sync_after_restore(found)
     record_restored_nodes(found, notes[-1], raft_ids)

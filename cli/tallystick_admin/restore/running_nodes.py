@@ -6,7 +6,6 @@ enters the plan.
 
 import secrets
 from collections.abc import Collection, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,10 +14,9 @@ from typing import Final
 from tallystick import Client
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick.keys.keyfile import Signer
-from tallystick.profile import load_profile
 from tallystick.reading.node_status import NodeStatus
 from tallystick_cli.support.formatting import counted, name_nodes
-from tallystick_cli.support.restore_epochs import read_epoch
+from tallystick_cli.support.restore_epochs import read_epoch, statuses_at
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import NO_ID, PrincipalId
 from tallystick_ledger.signing.keys import SigningKey
@@ -36,13 +34,11 @@ class RunningNodes:
     Attributes:
         membership: The newest membership that is known.
         statuses: The responses.
-        silent_count: How many addresses have not responded.
         ahead: The nodes that report records after the backup which no restore has discarded.
     """
 
     membership: Membership
     statuses: Sequence[NodeStatus] = ()
-    silent_count: int = 0
     ahead: Sequence[NodeStatus] = ()
 
     @property
@@ -63,16 +59,17 @@ class RunningNodes:
     def require_ledger_down(self, absent: Collection[int]) -> None:
         """Raises `InvalidArgument` if a majority of the voters is still running.
 
-        Nobody may be able to stop an absent node, so its word does not outweigh a silent majority.
+        Nobody may be able to stop an absent node, so then only the nodes that respond count.
         """
         majority = self.membership.majority
-        is_unproved = absent and len(self.statuses) < majority <= self.silent_count
+        is_unproved = absent and len(self.statuses) < majority
         if len(self._voters) >= majority and not is_unproved:
             count = counted(len(self._voters), "node")
             raise InvalidArgument(
                 f"Cannot restore a running ledger: it still has {count}.",
                 advice="To recover individual nodes, use `tallystick node recover`. If a majority "
-                "is lost, stop the remaining nodes first. To test a backup, use another machine "
+                "is lost, stop the remaining nodes first, or name those that you cannot stop "
+                "with --absent. To test a backup, use another machine "
                 "without this profile.",
             )
 
@@ -83,7 +80,7 @@ def find_running_nodes(found: Backup, profile: Path | None) -> RunningNodes:
     # The requests need no key, and the profile's own may be lost.
     nobody = Signer(SigningKey(secrets.token_bytes(SEED_BYTES)), PrincipalId(NO_ID))
     with suppress(TallystickError), Client.from_profile(profile, key=nobody) as client:
-        addresses = {*load_profile(profile).endpoints, *client.endpoints}
+        addresses = {*client.configured_endpoints, *client.endpoints}
         running: dict[str, NodeStatus] = {}
         # The nodes, their addresses and the CA may have changed. The client tries addresses in
         # turn, and each silent one takes a timeout, so wait that long only if a node is up.
@@ -91,14 +88,15 @@ def find_running_nodes(found: Backup, profile: Path | None) -> RunningNodes:
             with suppress(TallystickError):
                 client.proofs.members(deadline_s=timeouts * _ANSWER_WITHIN_S)
             addresses.update(client.endpoints)
-            running |= _statuses(client, addresses, found.genesis.ledger_id)
+            responses = statuses_at(client, addresses, _ANSWER_WITHIN_S)
+            running |= {x.address: x for x in responses if x.ledger_id == found.genesis.ledger_id}
             if not running:
                 return RunningNodes(membership)
         with suppress(ConfigurationError):  # the profile has no genesis
             membership = max(membership, client.node_history.newest, key=lambda each: each.number)
         statuses = sorted(running.values(), key=lambda each: each.raft_id)
         ahead = [each for each in statuses if _is_ahead(client, each, found)]
-        return RunningNodes(membership, statuses, len(addresses) - len(running), ahead)
+        return RunningNodes(membership, statuses, ahead)
     return RunningNodes(membership)
 
 
@@ -108,15 +106,3 @@ def _is_ahead(client: Client, node: NodeStatus, found: Backup) -> bool:
     used = UsedDecisions.of(found)
     epoch = None if used.can_withdraw else read_epoch(client, node)
     return epoch is None or used.admits(epoch.decisions)
-
-
-def _statuses(
-    client: Client, addresses: Collection[str], ledger_id: bytes
-) -> dict[str, NodeStatus]:
-    def ask(address: str) -> NodeStatus | None:
-        with suppress(TallystickError):
-            return client.status(address, deadline_s=_ANSWER_WITHIN_S)
-        return None
-
-    with ThreadPoolExecutor(len(addresses)) as threads:
-        return {x.address: x for x in threads.map(ask, addresses) if x and x.ledger_id == ledger_id}

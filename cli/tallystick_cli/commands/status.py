@@ -59,6 +59,8 @@ def status(
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
     problems = [*health.problems(max_backup_hours * 3_600, name_of), *due]
     problems += backup_problems(health) if max_backup_hours else ()
+    if excluded:
+        problems.append("Renewals, own quotas and operators are unchecked while epochs differ.")
     if check and (reasons := sorted({probe.unchecked for probe in probes} - {""})):
         problems.append(f"Some nodes could not be checked: {'; '.join(reasons)}.")
     data: dict[str, Any] = {

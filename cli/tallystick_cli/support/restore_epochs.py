@@ -1,10 +1,11 @@
-"""Finds out in which restore epoch a node is.
+"""Finds out which nodes respond, and in which restore epoch each is.
 
 A valid decision does not prove that it was carried out: a node could show one from a rehearsal.
 Callers therefore never let a single node outweigh several others.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Self
@@ -43,3 +44,15 @@ def read_epoch(client: Client, node: NodeStatus) -> NodeEpoch | None:
         with suppress(TallystickError):
             return NodeEpoch.of(client.proofs.node_restorations(node.address))
     return None
+
+
+def statuses_at(client: Client, addresses: Collection[str], within_s: float) -> list[NodeStatus]:
+    """Returns the status of each address that responds for the client's ledger."""
+
+    def ask(address: str) -> NodeStatus | None:
+        with suppress(TallystickError):
+            return client.status(address, deadline_s=within_s)
+        return None
+
+    with ThreadPoolExecutor(len(addresses)) as threads:
+        return [x for x in threads.map(ask, addresses) if x and x.ledger_id == client.ledger_id]

@@ -194,6 +194,11 @@ class ClientCore:
         return self._connection.pool.addresses
 
     @property
+    def configured_endpoints(self) -> tuple[str, ...]:
+        """The addresses that the client was given, including those of former members."""
+        return tuple(sorted(self._connection.pool.configured))
+
+    @property
     def signer(self) -> Signer:
         """The client's default signer.
 

@@ -17,6 +17,7 @@ import grpc
 from tallystick import limits
 from tallystick.base.checkpoint_signatures import collect_signatures, read_checkpoint
 from tallystick.errors import (
+    AccessDenied,
     ConfigurationError,
     ConnectionFailed,
     InvalidArgument,
@@ -26,6 +27,7 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.keys.keyfile import Signer
+from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.resources.base import Resource
 from tallystick.texts.members_files import listed_authorities
 from tallystick.transport.nodes import (
@@ -312,7 +314,8 @@ class Proofs(Resource):
         connection, request = self._connection, ledger_pb2.GetCheckpointRequest()
         answer = await connection.reader.ask_node(endpoint, GET_CHECKPOINT, request, deadline_s)
         if connection.genesis is not None:
-            return await connection.decisions.verify(answer.restorations)
+            # A new verifier, so that one node's decisions cannot invalidate another's.
+            return await DecisionVerifier(connection.members).verify(answer.restorations)
         try:
             notes = restore.parse_all(answer.restorations.decode())
             for note in notes:
@@ -337,7 +340,8 @@ class Proofs(Resource):
         self._known_genesis()
         within_s = self._connection.within_s(deadline_s)
         request = ledger_pb2.GetMembersRequest(behind=_ALL_STEPS)
-        with suppress(ProtocolError):  # older releases do not support membership changes
+        # Older releases do not support membership changes, and only a faulty node denies access.
+        with suppress(ProtocolError, AccessDenied):
             await self._connection.reader.ask(GET_MEMBERS, request, None, within_s)
         await self._connection.members.refresh()
         return self._connection.members.file

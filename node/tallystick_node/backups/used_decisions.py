@@ -41,12 +41,16 @@ def record_restored_nodes(backup: Backup, decision: Note, raft_ids: Iterable[int
 
 def record_source(backup: Backup, decisions: Sequence[Note]) -> None:
     """Records that the backup has read from nodes with these decisions."""
-    is_recorded = _marked_count(backup.storage, decisions) == len(decisions)
-    if backup.contents.epoch is None and not is_recorded:
-        backup.storage.write(RESTORED_NODES_FILE, f"{hash_of(decisions[-1]).hex()}\n".encode())
+    if backup.contents.epoch is None:
+        mark_used(backup.storage, decisions)
 
 
-def _starts_with(decisions: Sequence[Note], earlier: Sequence[Note]) -> bool:
+def mark_used(storage: Storage, decisions: Sequence[Note]) -> None:
+    if _marked_count(storage, decisions) < len(decisions):
+        storage.write(RESTORED_NODES_FILE, f"{hash_of(decisions[-1]).hex()}\n".encode())
+
+
+def starts_with(decisions: Sequence[Note], earlier: Sequence[Note]) -> bool:
     return [each.text for each in decisions[: len(earlier)]] == [each.text for each in earlier]
 
 
@@ -87,13 +91,13 @@ class UsedDecisions:
 
     def admits(self, reported: Sequence[Note]) -> bool:
         """Returns whether the backup may read from a node with these decisions."""
-        if _starts_with(reported, self.decisions):
+        if starts_with(reported, self.decisions):
             return True
         # A plan that was signed on another copy may have replaced the last one.
         return (
             self.can_withdraw
             and len(reported) >= len(self.decisions)
-            and _starts_with(reported, self.decisions[:-1])
+            and starts_with(reported, self.decisions[:-1])
             and Restoration.parse(reported[-1].text).time_ns > self._last.time_ns
         )
 
@@ -108,8 +112,9 @@ class UsedDecisions:
             remedy = f"withdraw it: stop its nodes, and delete {RESTORED_NODES_FILE} in the backup"
         return BackupError(
             f"{problem}. This backup follows the restore after record "
-            f"{self._last.last_sequence:,}, so use the nodes of the restored ledger. If that "
-            f"restore was only a rehearsal, {remedy}"
+            f"{self._last.last_sequence:,}, so stop the old nodes, and put the restored nodes "
+            "into the profile's endpoints. "
+            f"If that restore was only a rehearsal, {remedy}"
         )
 
     @property

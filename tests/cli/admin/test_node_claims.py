@@ -1,12 +1,16 @@
 """What one node claims decides neither what `status` counts nor whether operators may restore."""
 
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+from tests.ledger.governance import changed_ledger as changed
 from tests.ledger.governance.membership_history import Ledger
 
-from tallystick.errors import InvalidArgument
+from tallystick.errors import AccessDenied, InvalidArgument
 from tallystick.reading.node_status import PeerInfo, decode_status
+from tallystick.reading.restore_decisions import DecisionVerifier
+from tallystick.resources.proofs import Proofs
 from tallystick_admin.restore.running_nodes import RunningNodes
 from tallystick_cli.support.cluster_health import ClusterHealth, Probe, exclude_other_epochs
 from tallystick_cli.support.restore_epochs import NodeEpoch
@@ -50,9 +54,27 @@ def test_status_counts_one_restore_epoch(epochs, counted, problem):
 
 def test_an_absent_node_that_invents_peers_only_causes_a_warning():
     liar = replace(status(3), peers=(PeerInfo(1, True, 0, ""),))
-    running = RunningNodes(Membership.from_genesis(Ledger().genesis), [liar], silent_count=2)
+    running = RunningNodes(Membership.from_genesis(Ledger().genesis), [liar])
     running.require_ledger_down({3})
     assert "nodes 1 and 3" in running.warnings[0]
-    for proved in (replace(running, silent_count=0), replace(running, statuses=[liar, status(1)])):
-        with pytest.raises(InvalidArgument, match="running ledger"):
-            proved.require_ledger_down({3})
+    with pytest.raises(InvalidArgument, match="cannot stop with --absent"):
+        running.require_ledger_down(())
+    with pytest.raises(InvalidArgument, match="running ledger"):
+        replace(running, statuses=[liar, status(1)]).require_ledger_down({3})
+
+
+async def test_a_rehearsed_decision_of_one_node_does_not_invalidate_the_real_one():
+    rehearsed = changed.proved(changed.decided(changed.D, changed.E))
+    real = changed.decided(changed.A, changed.B, size=5, time_ns=1)
+    members = Mock(history=changed.HISTORY, refresh=AsyncMock(return_value=changed.HISTORY))
+    proofs = Mock(_connection=Mock(members=members, decisions=DecisionVerifier(members)))
+    for note in (rehearsed, real):
+        answer = pb.GetCheckpointResponse(restorations=note.encode().encode())
+        proofs._connection.reader.ask_node = AsyncMock(return_value=answer)
+        assert await Proofs.node_restorations(proofs, "host:1") == (note,)
+
+
+async def test_one_node_cannot_deny_the_members_file():
+    reader = Mock(ask=AsyncMock(side_effect=AccessDenied("No.")))
+    connection = Mock(reader=reader, members=AsyncMock())
+    assert await Proofs.members(Mock(_connection=connection)) is connection.members.file

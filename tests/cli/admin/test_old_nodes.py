@@ -6,16 +6,20 @@ import shutil
 import subprocess
 import sys
 from contextlib import contextmanager
+from unittest.mock import Mock
 
 import pytest
 from tests.cli.admin.backup_commands import Shop, burn, run
 from tests.cluster.nodes import until
 
 from tallystick import Client
+from tallystick_admin.restore import nodes as creation
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.backups.files import Backup
+from tallystick_node.backups.used_decisions import UsedDecisions
 from tallystick_node.config import NodeConfig
+from tallystick_node.salvage.surviving_files import SurvivingFiles
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
 
@@ -24,7 +28,7 @@ __all__ = ["run"]  # a fixture
 DECIDE = ("--decide", "-k", "operator.key", "--absent", 3, "--yes", "--json")
 
 
-def test_the_printed_commands_save_a_survivors_payments(nodes, run, tmp_path):
+def test_the_printed_commands_save_a_survivors_payments(nodes, run, tmp_path, monkeypatch):
     shop, backup = Shop(nodes), tmp_path / "my backup"
     end = run("backup", backup, "-k", "auditor", "--json").json["last_sequence"]
     last = max(shop.pay() for _ in range(20))
@@ -40,6 +44,17 @@ def test_the_printed_commands_save_a_survivors_payments(nodes, run, tmp_path):
     assert run(*fetch[1:]).exit_code == 0
     plan = run("restore", copy[-1], *DECIDE).json
     assert (plan["last_sequence"], plan["missing"]) == (last, [])
+
+    burn(nodes, 1, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(creation, "record_restored_nodes", Mock(side_effect=OSError("power cut")))
+        assert run("restore", backup, nodes.directory(1)).exit_code == 1
+    assert UsedDecisions.of(Backup(backup)).decisions
+    with monkeypatch.context() as patch:
+        patch.setattr(SurvivingFiles, "commit", Mock(side_effect=PermissionError))
+        assert "could not be recorded" in run("restore", backup, nodes.directory(2)).out
+    assert run("restore", backup, nodes.directory(1)).exit_code == 0
+    assert "delete RESTORED_NODES in the copy" in run("restore", backup, *DECIDE).out
 
     nodes.stop(3)
     audited = run("audit", nodes.directory(3), "--restored", backup / "RESTORED")
@@ -99,11 +114,22 @@ def test_an_old_majority_raises_alarms_and_stays_out_of_the_backup(
         status = run("status", "--check", "--json")
         assert (status.exit_code, status.json["quorum"]["active"]) == (1, [1, 2])
         assert sum("is superseded" in each for each in status.json["problems"]) == 2
+        assert "operators are unchecked" in status.out
         copied = run("backup", backup, "-k", "auditor")
         assert (copied.exit_code, copied.err.count("skipped")) == (0, 2)
         shop.pay(2, 3)  # the alarm stops no ledger
 
+        with monkeypatch.context() as old:  # the profile learns of the old ledger's membership
+            old.setenv("TALLYSTICK_ENDPOINTS", ",".join(layout.endpoints[1:]))
+            assert (removed := run("node", "remove", 1)).exit_code == 0, removed.err
+            until(lambda: run("status") and [*layout.directory.glob("members-*")], "the members")
+        copied = run("backup", backup, "-k", "auditor")
+        assert (copied.exit_code, "was not saved" in copied.err) == (0, True), copied.err
+
         nodes.kill(2, 3)
+        assert run("backup", backup, "-k", "auditor").exit_code == 0
+        assert not [*backup.glob("members-*")]
+        next(layout.directory.glob("members-*")).unlink()
         assert "from before" in run("backup", backup, "--from", nodes.directory(3)).err
         assert Backup(backup).contents.tree.root() == nodes.must_say(1).tree_root
         assert (backup / "RESTORED").read_text() == decided

@@ -4,15 +4,18 @@ import math
 from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from tests.node.backups.fake_ledger import FakeLedger
 
-from tallystick.errors import ProtocolError
+from tallystick.errors import AccessDenied, LedgerForked, ProtocolError
 from tallystick_admin.backup import back_up
+from tallystick_admin.backup_repair import repair
 from tallystick_admin.backup_sources import confirmed_steps, find_sources
+from tallystick_admin.commands import backup as command
 from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.proofs.checkpoints import Checkpoint, origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError, LastEpoch
 from tallystick_node.backups.used_decisions import UsedDecisions, record_restored_nodes
@@ -23,8 +26,9 @@ from tallystick_node.throttle import Throttle
 class SplitLedger(FakeLedger):
     """`shown` has each node's decisions, or None for forged ones. `others` have another log."""
 
-    def __init__(self, size, *shown, others=""):
+    def __init__(self, size, *shown, others="", denying=""):
         super().__init__(size)
+        self.denying = denying
         self.shown = {str(number): each for number, each in enumerate(shown, 1)}
         self.endpoints, self.others, self.read_from = [*self.shown], others, set()
 
@@ -34,11 +38,15 @@ class SplitLedger(FakeLedger):
         return self.shown[endpoint]
 
     def blocks(self, sequence, *, endpoint):
+        if endpoint in self.denying:
+            raise AccessDenied("No.")
         self.read_from.add(endpoint)
         return super().blocks(sequence)
 
     def notes(self, size, *, endpoints, **_):
-        return [self.checkpoints[size - (each not in self.others)] for each in endpoints]
+        own = self.checkpoints[size - 1]
+        other = replace(own, text=replace(Checkpoint.parse(own.text), root=bytes(32)).encode())
+        return [other if each in self.others and size > 2 else own for each in endpoints]
 
 
 def copy(backup, ledger, quorum=None):
@@ -135,3 +143,64 @@ def test_a_restore_during_a_run_ends_it(backup):
 def test_a_damaged_manifest_does_not_withdraw_a_restore(backup, restored):
     backup.storage.write("backup.json", b"")
     assert UsedDecisions.of_damaged(backup.storage).decisions == restored
+
+
+def test_one_node_cannot_refuse_the_key(backup, tmp_path):
+    copy(backup, SplitLedger(3, (), (), (), denying="1"))
+    assert backup.contents.tree.size == 3
+    with pytest.raises(AccessDenied):
+        copy(backup, SplitLedger(4, (), (), (), denying="123"))
+    (tmp_path / backup.contents.parts[0].name).unlink()
+    pace = Throttle(math.inf)
+    with pytest.raises(AccessDenied):
+        repair(SplitLedger(3, (), (), (), denying="123"), backup.storage, pace, accept_loss=True)
+    repair(SplitLedger(3, (), (), (), denying="1"), backup.storage, pace)
+    Backup(tmp_path).verify_checksums()
+
+
+def test_a_failed_run_on_a_rival_plan_leaves_the_backup_bound(backup, restored):
+    with pytest.raises(BackupError):
+        copy(backup, SplitLedger(4, decide(backup, 9), others="1"), quorum=1)
+    assert UsedDecisions.of(backup).decisions == restored
+
+
+def test_the_log_shows_whether_an_unrecorded_decision_was_used(backup):
+    decisions = decide(backup, 2**63)
+    copy(backup, FakeLedger(3))
+    backup.write_restorations(decisions)
+    with pytest.raises(BackupError, match="earlier restore epoch"):
+        copy(backup, SplitLedger(4, (), (), (), others="123"))
+    assert backup.restorations == decisions
+    copy(backup, FakeLedger(4))
+    assert not backup.restorations
+
+
+def test_a_plan_stays_until_the_log_passes_it(backup):
+    backup.write_restorations(decisions := decide(backup))
+    assert (copy(backup, FakeLedger(2)).warnings, backup.restorations) == ([], decisions)
+    assert "removed an unused" in copy(backup, FakeLedger(3)).warnings[0]
+
+
+def test_a_lying_survivor_does_not_prevent_the_rescue_of_records(backup):
+    copy(backup, SplitLedger(3, (), decide(backup)), quorum=1)
+    assert not backup.restorations
+    ledger = SplitLedger(4, (), ())
+    ledger.rules = Mock(return_value=ledger.rules())
+    ledger.rules().nodes[1].tree_size = 2**60
+    copy(backup, ledger, quorum=1)
+    assert backup.contents.tree.size == 4
+
+
+def test_a_skipped_node_does_not_hide_a_fork(backup):
+    copy(backup, FakeLedger(3))
+    with pytest.raises(LedgerForked):
+        copy(backup, SplitLedger(4, (), (), None, others="12"))
+
+
+def test_a_long_run_catches_up_before_it_is_reported(tmp_path, monkeypatch):
+    ledger = FakeLedger(2)
+    backup, pace = Backup.create(tmp_path, ledger.genesis), Mock()
+    pace.rest_s = lambda _: setattr(ledger, "size", 3) or 0
+    monkeypatch.setattr(command, "_LONG_RUN_S", 0)
+    command._copy_and_report(ledger, backup, pace, None)
+    assert (backup.contents.tree.size, ledger.reports) == (3, 1)

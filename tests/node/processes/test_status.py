@@ -99,13 +99,13 @@ def test_responsive_node_outside_consensus_is_not_counted_as_active(nodes: Nodes
     nodes.start(2)  # as a copy, it must hear from node 3 before it votes
     until(lambda: nodes.status(2), "node 2")
 
+    until(lambda: "until it can reach node 3" in _get(nodes, 2, "/ready")[1], "the missing peer")
     found = _check(nodes)
     assert found["quorum"] == {"ok": False, "voters": [1, 2, 3], "active": [], "needed": 2}
     problems = "\n".join(found["problems"])
     for expected in (
         "The ledger has no quorum",
         "Node 2 does not take part: its directory is new or a copy",
-        "until it can reach node 3",
         "Node 2 raised alarms in the last ten minutes: older_copy",
         f"No status from {nodes.address(3)}",
         "The last backup is 27 h",
