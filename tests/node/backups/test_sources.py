@@ -23,7 +23,11 @@ from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
 
-class SplitLedger(FakeLedger):
+class ShortLedger(FakeLedger):
+    MAX_SIZE = 5
+
+
+class SplitLedger(ShortLedger):
     """`shown` has each node's decisions, or None for forged ones. `others` have another log."""
 
     def __init__(self, size, *shown, others="", denying=""):
@@ -62,7 +66,7 @@ def decide(backup, time_ns=1):
 
 @pytest.fixture(params=[None, LastEpoch()], ids=["backup", "archive"])
 def backup(tmp_path, request):
-    ledger = FakeLedger(2)
+    ledger = ShortLedger(2)
     found = Backup.create(tmp_path, ledger.genesis)
     found.storage.write("backup.json", replace(found.contents, epoch=request.param).encode())
     copy(found, ledger)
@@ -133,7 +137,7 @@ def test_a_restore_during_a_run_ends_it(backup):
         record_restored_nodes(backup, decisions[0], [1])
         return FakeLedger.blocks(ledger, sequence)
 
-    ledger = FakeLedger(4)
+    ledger = ShortLedger(4)
     ledger.blocks = restore_meanwhile
     with pytest.raises(BackupError, match="from before the ledger's last restore"):
         copy(backup, ledger)
@@ -166,19 +170,19 @@ def test_a_failed_run_on_a_rival_plan_leaves_the_backup_bound(backup, restored):
 
 def test_the_log_shows_whether_an_unrecorded_decision_was_used(backup):
     decisions = decide(backup, 2**63)
-    copy(backup, FakeLedger(3))
+    copy(backup, ShortLedger(3))
     backup.write_restorations(decisions)
     with pytest.raises(BackupError, match="earlier restore epoch"):
         copy(backup, SplitLedger(4, (), (), (), others="123"))
     assert backup.restorations == decisions
-    copy(backup, FakeLedger(4))
+    copy(backup, ShortLedger(4))
     assert not backup.restorations
 
 
 def test_a_plan_stays_until_the_log_passes_it(backup):
     backup.write_restorations(decisions := decide(backup))
-    assert (copy(backup, FakeLedger(2)).warnings, backup.restorations) == ([], decisions)
-    assert "removed an unused" in copy(backup, FakeLedger(3)).warnings[0]
+    assert (copy(backup, ShortLedger(2)).warnings, backup.restorations) == ([], decisions)
+    assert "removed an unused" in copy(backup, ShortLedger(3)).warnings[0]
 
 
 def test_a_lying_survivor_does_not_prevent_the_rescue_of_records(backup):
@@ -192,13 +196,13 @@ def test_a_lying_survivor_does_not_prevent_the_rescue_of_records(backup):
 
 
 def test_a_skipped_node_does_not_hide_a_fork(backup):
-    copy(backup, FakeLedger(3))
+    copy(backup, ShortLedger(3))
     with pytest.raises(LedgerForked):
         copy(backup, SplitLedger(4, (), (), None, others="12"))
 
 
 def test_a_long_run_catches_up_before_it_is_reported(tmp_path, monkeypatch):
-    ledger = FakeLedger(2)
+    ledger = ShortLedger(2)
     backup, pace = Backup.create(tmp_path, ledger.genesis), Mock()
     pace.rest_s = lambda _: setattr(ledger, "size", 3) or 0
     monkeypatch.setattr(command, "_LONG_RUN_S", 0)
