@@ -31,6 +31,8 @@ for _ in range(3):
     gc.collect()
 """
 NOBODY_CLOSES = """
+import warnings
+warnings.filterwarnings("ignore", "Unclosed Tallystick client")  # intended, unlike a socket's
 async def main():
     await pay(AsyncClient.from_profile(directory))
 asyncio.run(main())
