@@ -33,7 +33,7 @@ from functools import partial
 from tallystick.base.lazy_groups import LazyAlias, LazyGroup, WithLazyGroups, find_blocking_class
 """
 _STUB_IMPORTS: Final = """
-from tallystick.base.blocking_calls import Blocking, iterates, waits
+from tallystick.base.blocking_calls import Blocking, blocking, iterates
 from tallystick.base.lazy_groups import WithLazyGroups
 from tallystick.base.method_groups import Group, grouped
 """
@@ -82,27 +82,27 @@ def _groups_stub() -> Iterator[str]:
         export = f" as {kind.__name__}" if kind in _HANDWRITTEN else ""
         yield f"from {kind.__module__} import {kind.__name__}{export}\n"
     for name, kind in _GROUPS.items():
-        if all(each.__name__ != _twin(kind) for each in _HANDWRITTEN):
-            yield f"\nclass {_twin(kind)}(Blocking[{kind.__name__}]):\n"
+        if all(each.__name__ != _blocking_name(kind) for each in _HANDWRITTEN):
+            yield f"\nclass {_blocking_name(kind)}(Blocking[{kind.__name__}]):\n"
             yield f'    """`client.{name}` of a `Client`."""\n\n'
             for method, wrapper in wrappers_of(kind).items():
                 yield f"    {method} = {wrapper.__name__}({kind.__name__}.{method})\n"
     yield _GROUPS_CLASS.removeprefix("\n")
     for name, kind in _GROUPS.items():
-        yield f"    {name} = Group({_twin(kind)}, {kind.__name__})\n"
+        yield f"    {name} = Group({_blocking_name(kind)}, {kind.__name__})\n"
     yield _OLD_NAMES_CLASS.removeprefix("\n")
     for name, (group, method) in _OLD_NAMES.items():
-        yield f"    {name} = grouped({_twin(_GROUPS[group])}.{method})\n"
+        yield f"    {name} = grouped({_blocking_name(_GROUPS[group])}.{method})\n"
 
 
 def _lazy_groups() -> Iterator[str]:
-    names = ["BlockingGroups", "BlockingOldNames", *map(_twin, _GROUPS.values())]
+    names = ["BlockingGroups", "BlockingOldNames", *map(_blocking_name, _GROUPS.values())]
     yield "\n__all__ = [\n"
     yield from (f'    "{name}",\n' for name in sorted(names))
     yield "]\n"
     yield _GROUPS_CLASS
     for name, kind in _GROUPS.items():
-        classes = kind, *(each for each in _HANDWRITTEN if each.__name__ == _twin(kind))
+        classes = kind, *(each for each in _HANDWRITTEN if each.__name__ == _blocking_name(kind))
         places = ", ".join(f'"{each.__module__}:{each.__name__}"' for each in classes)
         arguments = f"\n        {places}\n    " if len(classes) > 1 else places
         yield f"    {name} = LazyGroup({arguments})\n"
@@ -112,7 +112,7 @@ def _lazy_groups() -> Iterator[str]:
     yield "\n\n__getattr__ = partial(find_blocking_class, BlockingGroups)\n"
 
 
-def _twin(kind: type) -> str:
+def _blocking_name(kind: type) -> str:
     return f"Blocking{kind.__name__}"
 
 

@@ -21,11 +21,11 @@ from tallystick.base.blocking_calls import (
     Blocking,
     as_coroutine,
     background_loop,
+    blocking,
     is_background_loop,
     run,
     run_cleanup,
     start,
-    waits,
 )
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
@@ -50,7 +50,7 @@ _T = TypeVar("_T")
 def _waits_for_core(
     method: Callable[Concatenate[AsyncCore, _P], Coroutine[Any, Any, _T]],
 ) -> Callable[Concatenate["Client", _P], _T]:
-    """Like `waits`, but needs no `AsyncClient`, which would import all method groups."""
+    """Like `blocking`, but needs no `AsyncClient`, which would import all method groups."""
 
     @wraps(method)
     def waiting(self: "Client", /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
@@ -127,7 +127,7 @@ class Client(BlockingOldNames, Blocking["AsyncClient"]):
         return super()._bind_connection(connection)
 
     @cached_property
-    def _twin(self) -> "AsyncClient":  # type: ignore[override]  # created on first use
+    def _async_object(self) -> "AsyncClient":  # type: ignore[override]  # created on first use
         from tallystick.async_client import AsyncClient  # noqa: PLC0415 - imports all groups
 
         twin = AsyncClient.__new__(AsyncClient)
@@ -143,7 +143,7 @@ class BlockingStream(Blocking[SubmitStream]):
 
     def __enter__(self) -> Self:
         """Opens the stream."""
-        run(self._twin.__aenter__())
+        run(self._async_object.__aenter__())
         return self
 
     def __exit__(
@@ -153,16 +153,16 @@ class BlockingStream(Blocking[SubmitStream]):
         traceback: TracebackType | None,
     ) -> None:
         """Waits for all responses, unless the `with` body raised, and closes the stream."""
-        run(self._twin.__aexit__(kind, error, traceback))
+        run(self._async_object.__aexit__(kind, error, traceback))
 
     def send(self, message: bytes) -> "Future[MessageOutcome]":
         """Sends a message once the limit on in-flight messages allows, and returns a future for its
         outcome.
         """
-        answer = run(_send_message(self._twin, message))
+        answer = run(_send_message(self._async_object, message))
         return start(as_coroutine(answer.future))
 
-    drain = waits(SubmitStream.drain)
+    drain = blocking(SubmitStream.drain)
 
 
 async def _open_stream(client: AsyncCore) -> SubmitStream:

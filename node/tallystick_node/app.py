@@ -127,24 +127,24 @@ class Node:
         config: NodeConfig,
         identity: NodeIdentity,
         *,
-        machine: Environment = THIS_MACHINE,
+        environment: Environment = THIS_MACHINE,
         connections: type[Connections] = Connections,
         database: type[Database] = Database,
     ) -> None:
         """Creates the node without opening its store or any port."""
         self.config = config
-        self._machine, self._connections, self._rows = machine, connections, database
+        self._environment, self._connections, self._rows = environment, connections, database
         self.identity = identity
         self.genesis = identity.genesis
         self.metrics = NodeMetrics()
-        self.connections = ConnectionTable(machine.monotonic_s)
+        self.connections = ConnectionTable(environment.monotonic_s)
         self.metrics.pools.capacities = self.connections.capacities
         self.membership = config.membership(identity.genesis)
         self.lost_nodes = LostNodes(self.genesis.ledger_id, self.membership, config.raft_id)
         self.archive: NodeArchive | None = None
         if config.archive is not None:
-            self.archive = NodeArchive(config, config.archive, identity, self.metrics, machine)
-        self._started_s = machine.monotonic_s()
+            self.archive = NodeArchive(config, config.archive, identity, self.metrics, environment)
+        self._started_s = environment.monotonic_s()
         self._tasks: list[asyncio.Task[None]] = []
         self.stopped = asyncio.Event()
 
@@ -160,8 +160,8 @@ class Node:
 
     async def start(self, on_open: Callable[[Store], Awaitable[None]] | None = None) -> None:
         """Opens the store, calls `on_open`, replays the log, and starts Raft and the services."""
-        loop = asyncio.get_running_loop()
-        identity, machine, now_s = self.identity, self._machine, self._machine.monotonic_s
+        identity, environment = self.identity, self._environment
+        now_s = environment.monotonic_s
         self._open_store()
         applied = await self._replay(on_open)
         self.membership = self._recovered_membership()
@@ -183,18 +183,18 @@ class Node:
             ),
             metrics=self.metrics,
             sign_checkpoint=self._sign_checkpoint,
-            machine=machine,
+            environment=environment,
             connections=self._connections,
             operators=operators,
             is_unapproved_upgrade=partial(is_unapproved_upgrade, self.kernel),
         )
-        self.disk = DiskMonitor(
-            self.store, self.metrics, self.replica.fitness.yield_for_full_disk, now_s
+        self.disk_monitor = DiskMonitor(
+            self.store, self.metrics, self.replica.eligibility.yield_for_full_disk, now_s
         )
         self._make_readers(applied)
         if self.archive is not None:
             self.archive.connect(self.replica, self.reads)
-        self.budget = DailyWriteQuota(self.kernel, self.config.work.daily_log_bytes, now_s)
+        self.write_quota = DailyWriteQuota(self.kernel, self.config.work.daily_log_bytes, now_s)
         self._make_pipeline()
         self.ticker = Ticker(
             pipeline=self.pipeline,
@@ -203,9 +203,10 @@ class Node:
             signing_key=identity.ledger_key,
             max_lifetime_ns=self.genesis.max_lifetime_ns,
             clock_ns=self._ledger_now_ns,
-            entropy=machine.random,
+            entropy=environment.random,
             undecided_until_ns=lambda: max(
-                self.originals.undecided_until_ns, self.replica.connections.excluded_by_restore_ns
+                self.duplicate_lookup.undecided_until_ns,
+                self.replica.connections.excluded_by_restore_ns,
             ),
         )
         self.applier = self._make_applier(applied)
@@ -215,19 +216,27 @@ class Node:
         )
         await self.replica.start()
         await self._serve()
+        self._start_jobs()
+        log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
+
+    def _start_jobs(self) -> None:
+        loop = asyncio.get_running_loop()
         jobs = {
             "pipeline": self.pipeline.run(),
             "ticker": self.ticker.run(),
             "members": self._make_member_changer().run(),
-            "steps": self.steps.run(),
-            "authorities": self.offers.watch_retired_cas(lambda: self.steps.history),
-            "disk": self.disk.run(),
-            "certificate": watch_certificate(identity),
+            "steps": self.membership_proofs.run(),
+            "authorities": self.certificate_updates.watch_retired_cas(
+                lambda: self.membership_proofs.history
+            ),
+            "disk": self.disk_monitor.run(),
+            "certificate": watch_certificate(self.identity),
         }
         if self.archive is not None:
-            jobs["archive"] = self.archive.run(lambda: self.steps.history, lambda: self.membership)
+            jobs["archive"] = self.archive.run(
+                lambda: self.membership_proofs.history, lambda: self.membership
+            )
         self._tasks = [loop.create_task(self._exit_on_failure(*job)) for job in jobs.items()]
-        log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
     async def _replay(self, on_open: Callable[[Store], Awaitable[None]] | None) -> int:
         """Rebuilds the state from the store, and returns the last applied index."""
@@ -239,7 +248,9 @@ class Node:
             await on_open(self.store)
         self._refuse_draft_rules()
         genesis = self.identity.genesis_bytes
-        replay = ArchiveJob(partial(rebuild_state, genesis, self.store, machine=self._machine))
+        replay = ArchiveJob(
+            partial(rebuild_state, genesis, self.store, environment=self._environment)
+        )
         self.kernel, applied, self.history = await replay.run(
             partial(asyncio.get_running_loop().run_in_executor, None)
         )
@@ -271,7 +282,7 @@ class Node:
             raft_id=self.config.raft_id,
             membership=lambda: self.membership,
             proposer=self.replica,
-            witness=self.replica.fitness,
+            witness=self.replica.eligibility,
             submit=lambda step: self.pipeline.submit(
                 self.ticker.envelope(self._ledger_now_ns(), step)
             ),
@@ -283,7 +294,7 @@ class Node:
             self.kernel,
             threads=work.threads(cores),
             fast_path_threads=work.fast_path_threads(cores),
-            entropy=self._machine.random,
+            entropy=self._environment.random,
         )
 
     def _make_applier(self, applied_index: int) -> Applier:
@@ -296,8 +307,8 @@ class Node:
             metrics=self.metrics.write_path,
             checkpoint_every_bytes=self.config.work.checkpoint_every_bytes,
             threads=self.config.work.threads(processor_count()),
-            machine=self._machine,
-            charge=self.budget.charge,
+            environment=self._environment,
+            charge=self.write_quota.charge,
             on_new_nodes=self._on_new_nodes,
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
             is_next=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
@@ -309,20 +320,20 @@ class Node:
         self.pipeline: Pipeline = Pipeline(
             proposer=self.replica,
             verifier=self.verifier,
-            originals=self.originals,
+            duplicate_lookup=self.duplicate_lookup,
             metrics=self.metrics.write_path,
             clock_ns=self._ledger_now_ns,
             leader_hint=self.leader_hint,
             connections=self.connections,
-            gives_way=self.replica.fitness.yield_if_clock_slow,
-            clock_jump_left_ms=self._machine.clock_jump_left_ms,
-            storage_full=lambda: self.disk.is_full,
-            budget=self.budget,
+            yields_leadership=self.replica.eligibility.yield_if_clock_slow,
+            clock_jump_left_ms=self._environment.clock_jump_left_ms,
+            storage_full=lambda: self.disk_monitor.is_full,
+            write_quota=self.write_quota,
             old_corrections=OldCorrections(self.kernel, self.store, self.reads)
             if may_lack_log
             else None,
             on_failure=self.replica.request_failed,
-            all_know_rules=lambda version: self.replica.fitness.all_support_rules(
+            all_know_rules=lambda version: self.replica.eligibility.all_support_rules(
                 version, self.lost_nodes.for_version(version)
             ),
         )
@@ -335,14 +346,14 @@ class Node:
             source=self.replica,
             applied_index=applied_index,
             on_wait=self._on_read_blocked,
-            monotonic_s=self._machine.monotonic_s,
+            monotonic_s=self._environment.monotonic_s,
         )
         self.history_reads = HistoryReads(
             kernel=self.kernel,
             store=self.store,
             history=self.history,
             blocks=self.reads.blocks,
-            monotonic_s=self._machine.monotonic_s,
+            monotonic_s=self._environment.monotonic_s,
         )
         self.watches = WatchDispatcher(self.reads, self.history)
         self.metrics.register_gauge(
@@ -352,19 +363,19 @@ class Node:
             self.identity,
             self.replica,
             self.reads,
-            self.store.room,
+            self.store.disk_space,
             last_backup=LastBackup(
                 self.config.directory,
-                self._machine.clock_ns,
+                self._environment.clock_ns,
                 lambda: encode_powers(self.kernel, self.genesis),
             ),
             membership=lambda: self.membership,
             metrics=self.metrics,
         )
         self.proofs = Proofs(
-            identity=self.identity, store=self.store, monotonic_s=self._machine.monotonic_s
+            identity=self.identity, store=self.store, monotonic_s=self._environment.monotonic_s
         )
-        self.steps = MembershipProofs(
+        self.membership_proofs = MembershipProofs(
             directory=self.config.directory,
             genesis=self.genesis,
             authorities=lambda: trusted_authorities(self.identity),
@@ -374,19 +385,19 @@ class Node:
             membership=lambda: self.membership,
             ask=self.replica.connections.request_checkpoint,
         )
-        self.offers = CertificateUpdates(self.identity)
-        self.lookups = FairThreadPool(ENVELOPE_READERS, "envelopes")
-        self.originals = DuplicateLookup(
+        self.certificate_updates = CertificateUpdates(self.identity)
+        self.lookup_pool = FairThreadPool(ENVELOPE_READERS, "envelopes")
+        self.duplicate_lookup = DuplicateLookup(
             kernel=self.kernel,
             store=self.store,
             wait=self.reads.wait_for_sequence,
             on_failure=self.replica.request_failed,
-            monotonic_s=self._machine.monotonic_s,
+            monotonic_s=self._environment.monotonic_s,
         )
-        self.trail = AuditLog(
+        self.audit_log = AuditLog(
             self.config.directory / TRAIL_FILE,
-            lambda: self.store.room.fill < UsageLevel.OUT,
-            self._machine,
+            lambda: self.store.disk_space.fill < UsageLevel.OUT,
+            self._environment,
         )
 
     async def _serve(self) -> None:
@@ -397,14 +408,14 @@ class Node:
             ledger_id=LedgerId(self.identity.ledger_id),
             kernel=self.kernel,
             log_time_ns=lambda: self.reads.log_time_ns,
-            clock_ns=self._machine.clock_ns,
-            clock_jump_ns=self._machine.clock_jump_ns,
-            witness=AuditedCalls(self.kernel, self.trail.append, self.reads.find_principal),
+            clock_ns=self._environment.clock_ns,
+            clock_jump_ns=self._environment.clock_jump_ns,
+            witness=AuditedCalls(self.kernel, self.audit_log.append, self.reads.find_principal),
             on_failure=self.replica.request_failed,
         )
         common = (self.reads, self.authenticator, self.kernel)
         restorations = encode_all(self.identity.restorations).encode()
-        capacity = Capacity(self.kernel, self.budget, self.disk, self.metrics)
+        capacity = Capacity(self.kernel, self.write_quota, self.disk_monitor, self.metrics)
         services = (
             LedgerService(
                 *common,
@@ -413,12 +424,12 @@ class Node:
                 status=self.status,
                 max_lifetime_ns=self.genesis.max_lifetime_ns,
                 digests=StateDigests(self.kernel, self.status),
-                lookups=self.lookups,
+                lookups=self.lookup_pool,
                 nodes=lambda: self.membership.table,
             ),
             RowService(*common),
             HistoryService(*common, history=self.history_reads, watches=self.watches),
-            IdempotencyService(*common, lookups=self.lookups),
+            IdempotencyService(*common, lookups=self.lookup_pool),
             ChangesService(
                 *common, history=self.history_reads, watches=self.watches, restorations=restorations
             ),
@@ -427,25 +438,25 @@ class Node:
                 *common,
                 history=self.history_reads,
                 proofs=self.proofs,
-                steps=self.steps,
+                steps=self.membership_proofs,
                 restorations=restorations,
             ),
-            MembershipProofService(*common, steps=self.steps),
+            MembershipProofService(*common, steps=self.membership_proofs),
             CertificatesService(
                 *common,
-                offers=self.offers,
-                proofs=self.steps.proofs,
-                named=lambda: self.steps.history.authorities_by_age,
+                offers=self.certificate_updates,
+                proofs=self.membership_proofs.proofs,
+                named=lambda: self.membership_proofs.history.authorities_by_age,
             ),
             OperatorService(
                 *common,
-                trail=self.trail,
+                trail=self.audit_log,
                 store=self.store,
-                lookups=self.lookups,
+                lookups=self.lookup_pool,
                 raft_id=self.config.raft_id,
                 lost_nodes=self.lost_nodes,
             ),
-            LogService(*common, store=self.store, lookups=self.lookups, sign=self._sign_epoch),
+            LogService(*common, store=self.store, lookups=self.lookup_pool, sign=self._sign_epoch),
             MonitoringService(*common, health=self.health, capacity=capacity),
             HealthService(self.health, self.server.services),
         )
@@ -489,10 +500,10 @@ class Node:
         self.reads.close()
         self.history_reads.close()
         self.proofs.close()
-        self.lookups.close()
+        self.lookup_pool.close()
         self.verifier.close()
-        self.originals.close()
-        await self.trail.stop()
+        self.duplicate_lookup.close()
+        await self.audit_log.stop()
         if self.archive is not None:
             await self.archive.close()
         self.store.close()
@@ -514,12 +525,12 @@ class Node:
 
         No block can be dated before log time, so envelope ids and expiries use this clock too.
         """
-        return max(self._machine.clock_ns(), self.replica.tip.min_next_timestamp_ns)
+        return max(self._environment.clock_ns(), self.replica.tip.min_next_timestamp_ns)
 
     # The replica and the reads are built first, but call these only after `replica.start()`.
 
     async def _sign_checkpoint(self, size: int) -> bytes:
-        return await self.steps.signed_checkpoint(size)
+        return await self.membership_proofs.signed_checkpoint(size)
 
     def _sign_epoch(self, number: int) -> tuple[bytes, int]:
         return self.archive.signature(number) if self.archive else (b"", 0)
@@ -587,7 +598,7 @@ class Node:
             rules_version=kernel.rules_version,
             newest_rules_version=rules.NEWEST,
             reference_window_ns=kernel.reference_window_ns,
-            uptime_ms=int((self._machine.monotonic_s() - self._started_s) * 1000),
+            uptime_ms=int((self._environment.monotonic_s() - self._started_s) * 1000),
         )
         set_state(response, kernel)
         return response

@@ -23,7 +23,7 @@ from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_node.fatal_errors import fatal
 from tallystick_proto.clock import JUMP_WAIT_NS, GuardedClock
 
-What = TypeVarTuple("What")
+Arguments = TypeVarTuple("Arguments")
 
 
 class Worker:
@@ -53,24 +53,28 @@ class Worker:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
-    def put(self, work: Callable[[*What], object], *what: *What, is_small: bool = False) -> None:
-        """Queues the job `work(*what)`. Jobs run in order.
+    def put(
+        self, work: Callable[[*Arguments], object], *arguments: *Arguments, is_small: bool = False
+    ) -> None:
+        """Queues the job `work(*arguments)`. Jobs run in order.
 
         `is_small` marks a job cheaper than a thread handoff, which runs inline when the worker is
         idle. Set it only on the event loop.
         """
         if is_small and self._put_count == self._done_count:
-            self._run_fast_path(work, what)
+            self._run_fast_path(work, arguments)
             return
         self._put_count += 1
-        self._queue.put((work, what))
+        self._queue.put((work, arguments))
 
-    def post_callback(self, callback: Callable[[*What], object], *what: *What) -> None:
+    def post_callback(
+        self, callback: Callable[[*Arguments], object], *arguments: *Arguments
+    ) -> None:
         """Schedules a callback on the event loop from within a job.
 
         Callbacks run in order. If the job itself runs on the loop, they run right after it.
         """
-        self._callbacks.append((callback, what))
+        self._callbacks.append((callback, arguments))
         if not self._is_on_loop:
             self._loop.call_soon_threadsafe(self._run_callbacks)
 
@@ -79,10 +83,10 @@ class Worker:
         self._queue.put(None)
         await asyncio.to_thread(self._thread.join)
 
-    def _run_fast_path(self, work: Callable[..., object], what: tuple[Any, ...]) -> None:
+    def _run_fast_path(self, work: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         self._is_on_loop = True
         try:
-            work(*what)
+            work(*arguments)
         except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
         self._is_on_loop = False
@@ -98,8 +102,8 @@ class Worker:
         self._is_running_callbacks = True
         try:
             while self._callbacks:
-                callback, what = self._callbacks.popleft()
-                callback(*what)
+                callback, arguments = self._callbacks.popleft()
+                callback(*arguments)
         except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
         self._is_running_callbacks = False
@@ -115,8 +119,8 @@ class Worker:
                     continue
                 if found is None:
                     return
-                work, what = found
-                work(*what)
+                work, arguments = found
+                work(*arguments)
                 self._done_count += 1
                 idle = self._idle
         except BaseException as error:  # noqa: BLE001 - includes Rust panics

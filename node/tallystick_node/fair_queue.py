@@ -123,7 +123,7 @@ class Reputation(Enum):
 
 @dataclass(slots=True)
 class _ReputationEntry:
-    standing: Reputation = Reputation.NEW
+    reputation: Reputation = Reputation.NEW
     strikes: int = 0
     bad_signatures: int = 0
     struck_s: float = 0.0
@@ -173,12 +173,12 @@ class ConnectionTable:
         if record.strikes and self._clock_s() - record.struck_s > STRIKES_FORGOTTEN_S:
             del self._records[connection]
             return Reputation.NEW
-        return record.standing
+        return record.reputation
 
     def mark_trusted(self, connection: str) -> None:
         """Marks a new connection as known after it has sent valid signatures."""
         if connection and connection not in self._records:
-            self._record(connection).standing = Reputation.KNOWN
+            self._record(connection).reputation = Reputation.KNOWN
 
     def penalize(self, connection: str, bad_signatures: int, *, bar: bool = False) -> None:
         """Records invalid signatures from a connection, and blocks it if over the limit.
@@ -190,7 +190,7 @@ class ConnectionTable:
         record.bad_signatures += bad_signatures
         record.struck_s = self._clock_s()
         bar |= record.strikes >= MAX_STRIKES or record.bad_signatures >= MAX_BAD_SIGNATURES
-        record.standing = Reputation.BARRED if bar else Reputation.SUSPECT
+        record.reputation = Reputation.BARRED if bar else Reputation.SUSPECT
 
     def is_blocked(self, connection: str) -> bool:
         """Returns whether the connection is blocked for sending invalid signatures."""

@@ -56,7 +56,7 @@ async def serve(directory: Path) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout(VITALS_INTERVAL_S):
                 await stop.wait()
-        has_left = node.replica.fitness.may_leave()
+        has_left = node.replica.eligibility.may_leave()
         has_staged = node.archive is not None and node.archive.staged is not None
         table = rotated_node_table(directory, _membership_view(node))
     await scrubber.stop()
@@ -77,7 +77,7 @@ async def _exit_when_stopped(stop: asyncio.Event) -> None:
 
 def _membership_view(node: Node) -> MembershipView:
     is_proved = len(node.store.proved_changes) == len(node.store.steps)
-    others = node.replica.fitness
+    others = node.replica.eligibility
     return MembershipView(
         node.config.raft_id,
         node.membership,

@@ -82,7 +82,7 @@ class Run:
             "bill -k lab",
             f"statement -a acme.USD --from {month.first} --to {month.end} -k acme",
         )
-        with patch.object(Connection, "within_s", lambda *_: 2.0):
+        with patch.object(Connection, "read_timeout_s", lambda *_: 2.0):
             reports = [*map(self.ledger.json, lines)]
         Path("unreachable").rename(self.archive.directory)
         assert reports[0]["bills"]

@@ -77,12 +77,12 @@ def test_every_public_method_has_a_blocking_equivalent() -> None:
 
 
 LOADED = {name: group.load() for name, group in lazy_groups_of(Client).items()}
-GROUPS = [(group._kind, group._twin) for group in LOADED.values()]
+GROUPS = [(group._kind, group._async_class) for group in LOADED.values()]
 
 
 def test_sync_and_async_clients_have_the_same_method_groups() -> None:
     ours = {name: group._kind for name, group in AsyncClient._groups.items()}
-    assert ours == {name: group._twin for name, group in LOADED.items()}
+    assert ours == {name: group._async_class for name, group in LOADED.items()}
 
 
 @pytest.mark.parametrize(("blocking_type", "async_type"), GROUPS)

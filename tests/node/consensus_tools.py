@@ -103,7 +103,7 @@ class Shell:
             applied_index=0,
             applied_tip=ChainTip(1, 0),
             tail=(),
-            patience=Timeouts(
+            timeouts=Timeouts(
                 500_000_000,
                 stalled_ticks=50,
                 silent_ticks=100,

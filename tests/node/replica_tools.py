@@ -94,7 +94,7 @@ class Node(Environment):
             applied_tip=tip,
             metrics=self.metrics,
             sign_checkpoint=self.sign_checkpoint,
-            machine=self,
+            environment=self,
             end_process=lambda part, error, code: self.ended.append((part, error, int(code))),
         )
         self.replica.listen(committed=[self._committed], leading=[self._leading])

@@ -115,7 +115,7 @@ class SimArchive:
             self._simulation.loop.skipped_ns += int(count * DAY_NS)
             for node in self._simulation.nodes.values():
                 if node.server():  # its peers' clocks have jumped too
-                    node.running.replica.fitness._clocks._readings.clear()
+                    node.running.replica.eligibility._peer_health._readings.clear()
             payments.append(await self._simulation.customers.pay())
         return payments
 

@@ -39,7 +39,7 @@ async def leave(simulation: Simulation, raft_id: int) -> None:
 
 def may_leave(node: SimNode) -> Callable[[], bool]:
     """Whether a node knows that it can be stopped."""
-    return node.running.replica.fitness.may_leave
+    return node.running.replica.eligibility.may_leave
 
 
 async def change(simulation: Simulation, role: NodeRole, raft_id: int, *, number: int = 0) -> None:

@@ -143,7 +143,9 @@ class _Opening(DirectConnection):
             self.opened.set_result(None)
 
 
-async def open_link(network: Network, place: int, listener: Listener | None) -> DirectConnection:
+async def open_direct_connection(
+    network: Network, place: int, listener: Listener | None
+) -> DirectConnection:
     """Opens a simulated direct connection in place of the SDK's real one.
 
     Args:

@@ -43,7 +43,7 @@ class SimLinks:
         store: Store,
         witness: LocalNodeView,
         operators: Operators,
-        inlet: InboundCallbacks,
+        callbacks: InboundCallbacks,
         events: PeerCallbacks,
         vitals: Callable[[], HealthProbe],
         sign_checkpoint: object,
@@ -61,9 +61,9 @@ class SimLinks:
         self.recoveries = RecoveryHandler(
             identity, membership, self._pins, witness, operators, lambda _: None
         )
-        self._inlet = inlet
+        self._callbacks = callbacks
         self._events = events
-        self._vitals = vitals
+        self._health_probe = vitals
         del config, sign_checkpoint
         process = Process.current()
         if process is None:
@@ -90,7 +90,7 @@ class SimLinks:
         """Handles an incoming frame."""
         self._switch.trace.note(bytes((sender._raft_id, self._raft_id)) + frame[:64])
         if self._knows(sender):
-            self._inlet.take(sender._raft_id, frame)
+            self._callbacks.take(sender._raft_id, frame)
         else:
             why = f"node {sender._raft_id} is known here with a different incarnation"
             self._carry(sender, b"", lambda: sender._events.refused(self._raft_id, why))
@@ -108,7 +108,7 @@ class SimLinks:
         def ask() -> None:
             if not there._knows(self):
                 return
-            probe = there._vitals()
+            probe = there._health_probe()
             vitals = probe.encode() + probe.preference.encode()
             there._carry(self, b"", lambda: hear(vitals))
 

@@ -74,7 +74,7 @@ async def until_it_votes(node: SimNode) -> None:
     """Waits until a recovered node has caught up and votes again."""
 
     def votes() -> bool:
-        return hasattr(node.node, "replica") and node.running.replica.fitness.is_known_current()
+        return hasattr(node.node, "replica") and node.running.replica.eligibility.is_known_current()
 
     await node.simulation.until(votes, f"{node} votes again")
 

@@ -240,7 +240,7 @@ class SimNode:
         self.node = node = _Observed(
             self.config,
             self.identity,
-            machine=self.machine,
+            environment=self.machine,
             connections=lambda *given: SimLinks(simulation.switch, *given),
             database=database_on(self.disk),
         )

@@ -25,7 +25,7 @@ from unittest.mock import patch
 from tests.simulator.archive import SimArchive
 from tests.simulator.calls import Channel, Server
 from tests.simulator.checks import Checks
-from tests.simulator.client_links import Listener, open_link, secure
+from tests.simulator.client_links import Listener, open_direct_connection, secure
 from tests.simulator.customers import Customers
 from tests.simulator.disk import SIZE_BYTES
 from tests.simulator.ledger import Founded, Ledger, copy_files, scratch
@@ -244,7 +244,7 @@ class Simulation:
 
     async def _open_link(self, address: str, *_: object) -> DirectConnection:
         node = self._at(address)
-        link = await open_link(self.network, node.raft_id, node.listener())
+        link = await open_direct_connection(self.network, node.raft_id, node.listener())
         self.seen["links"] += 1
         return link
 
@@ -292,7 +292,7 @@ class Simulation:
                 (Store, "uncache_wal", lambda _: None),
                 (app, "ClientServer", self._serve),
                 (sdk_nodes, "dial", self._dial),
-                (sdk_nodes, "open_link", self._open_link),
+                (sdk_nodes, "open_direct_connection", self._open_link),
                 (direct_connections, "Listener", Listener),
                 (
                     direct_connections,

@@ -330,7 +330,7 @@ async def test_an_error_that_leaves_a_holds_block_is_not_retryable(payers):
 @pytest.mark.thorough
 @simulated
 async def test_one_node_cannot_report_another_envelope_under_the_id(payers):
-    ask, liar = Node.ask, ""
+    ask, liar = Node.call, ""
 
     async def lying(node, *arguments, **options):
         response = await ask(node, *arguments, **options)
@@ -340,6 +340,6 @@ async def test_one_node_cannot_report_another_envelope_under_the_id(payers):
 
     for stored in (payers.seal(1), payers.seal(FUNDS)):
         receipt = await payers.client.submit(stored)
-        with patch.object(Node, "ask", lying):
+        with patch.object(Node, "call", lying):
             for liar in payers.client.endpoints:
                 assert (await payers.client.resolve(stored)).receipt == receipt, liar

@@ -21,7 +21,7 @@ from tallystick import (
     new_key_file,
     write_key_file,
 )
-from tallystick.base.blocking_calls import waits
+from tallystick.base.blocking_calls import blocking
 from tallystick.environment import MACHINE
 from tallystick.resources.cards import WITHDRAWAL_NAMES
 from tallystick.texts.address_book import AccountEntry
@@ -181,7 +181,7 @@ def issue_api_key(
     budget = {} if daily_limit is None else {"daily": daily_limit}
     new = NewMember("", budget, name, restrictions=restrictions or Restrictions())
     zone = "UTC" if daily_limit is None else zone
-    return waits(enrolment.add_to_account)(client, keys, account, owner, new, zone)
+    return blocking(enrolment.add_to_account)(client, keys, account, owner, new, zone)
 
 
 def issue_mandated_key(
@@ -217,5 +217,5 @@ def issue_mandated_key(
     """
     keys = ApiKeys(Path(directory))
     wanted = {mandate, *more_mandates}
-    add = waits(enrolment.add_mandated)
+    add = blocking(enrolment.add_mandated)
     return add(client, keys, name, wanted, customer, provider, restrictions)

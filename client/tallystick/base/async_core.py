@@ -88,7 +88,7 @@ class AsyncCore(ClientCore):
         """
         if principal is not None:
             principal = self._connection.ids.principal(principal)
-        stored = self._connection.stored(envelope, principal, signer)
+        stored = self._connection.parse_envelope(envelope, principal, signer)
         return await self._connection.submitter.submit(stored, deadline_s)
 
     async def submit_many(
@@ -118,7 +118,7 @@ class AsyncCore(ClientCore):
         """
         if principal is not None:
             principal = self._connection.ids.principal(principal)
-        stored = (self._connection.stored(each, principal, signer) for each in envelopes)
+        stored = (self._connection.parse_envelope(each, principal, signer) for each in envelopes)
         checked = list(stored) if isinstance(envelopes, Collection) else stored
         return await submit_all(self._connection, checked, deadline_s)
 
@@ -209,7 +209,7 @@ class AsyncCore(ClientCore):
         request.options.stale = stale
         keys = self._connection.signers.keys_to_look_up(signer, principal)
         return await self._connection.confirmer.find(
-            request, keys, self._connection.within_s(deadline_s)
+            request, keys, self._connection.read_timeout_s(deadline_s)
         )
 
     async def status(
@@ -240,7 +240,7 @@ class AsyncCore(ClientCore):
         )
         key = self._connection.signers.key_to_read(signer) if with_state_digest else None
         status = await self._connection.reader.status(
-            request, key, self._connection.within_s(deadline_s), endpoint
+            request, key, self._connection.read_timeout_s(deadline_s), endpoint
         )
         if endpoint is None:
             await self._connection.confirmer.observe_time(status.log_time_ns)
@@ -268,6 +268,6 @@ class AsyncCore(ClientCore):
         """
         request = monitoring_pb2.GetHealthRequest(with_details=with_details)
         key = self._connection.signers.key_to_read(signer) if with_details else None
-        within_s, reader = self._connection.within_s(deadline_s), self._connection.reader
+        within_s, reader = self._connection.read_timeout_s(deadline_s), self._connection.reader
         response = await reader.ask_once(endpoint, GET_HEALTH, request, key, within_s, patient=True)
         return decode_health(response)

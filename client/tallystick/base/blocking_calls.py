@@ -8,7 +8,7 @@ A blocking class lists the methods of its async counterpart, so type checkers, e
 show the same signatures and docstrings:
 
     class BlockingStream(Blocking[SubmitStream]):
-        drain = waits(SubmitStream.drain)
+        drain = blocking(SubmitStream.drain)
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from tallystick.transport.fork_safety import running_loop
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-_Twin_co = TypeVar("_Twin_co", covariant=True)
+_Async_co = TypeVar("_Async_co", covariant=True)
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
@@ -129,37 +129,39 @@ def run_cleanup(coroutine: Coroutine[Any, Any, _T]) -> _T | None:
     return None
 
 
-class Blocking(RemembersMethods, Generic[_Twin_co]):
+class Blocking(RemembersMethods, Generic[_Async_co]):
     """Base class for blocking wrappers around async objects."""
 
-    def __init__(self, twin: _Twin_co) -> None:
-        self._twin = twin
+    def __init__(self, async_object: _Async_co) -> None:
+        self._async_object = async_object
 
     def __init_subclass__(cls, **more: object) -> None:
         super().__init_subclass__(**more)
         set_method_names(cls)
 
 
-def waits(
-    method: Callable[Concatenate[_Twin_co, _P], Coroutine[Any, Any, _T]],
-) -> Callable[Concatenate[Blocking[_Twin_co], _P], _T]:
+def blocking(
+    method: Callable[Concatenate[_Async_co, _P], Coroutine[Any, Any, _T]],
+) -> Callable[Concatenate[Blocking[_Async_co], _P], _T]:
     """Wraps an async method as a blocking method."""
 
     @wraps(method)
-    def waiting(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        return run(method(self._twin, *args, **kwargs))
+    def waiting(self: Blocking[_Async_co], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        return run(method(self._async_object, *args, **kwargs))
 
     return waiting
 
 
 def iterates(
-    method: Callable[Concatenate[_Twin_co, _P], AsyncGenerator[_T, None]],
-) -> Callable[Concatenate[Blocking[_Twin_co], _P], Iterator[_T]]:
+    method: Callable[Concatenate[_Async_co, _P], AsyncGenerator[_T, None]],
+) -> Callable[Concatenate[Blocking[_Async_co], _P], Iterator[_T]]:
     """Wraps an async generator method as a method that returns an iterator."""
 
     @wraps(method)
-    def iterating(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> Iterator[_T]:
-        return _iterate_blocking(method(self._twin, *args, **kwargs))
+    def iterating(
+        self: Blocking[_Async_co], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> Iterator[_T]:
+        return _iterate_blocking(method(self._async_object, *args, **kwargs))
 
     items = get_args(inspect.signature(method).return_annotation)[0]
     return set_return_type(GenericAlias(Iterator, items), iterating)

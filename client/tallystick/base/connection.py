@@ -37,7 +37,7 @@ from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.bulk_submit_stream import SubmitStream
 from tallystick.transport.finalization import close_dropped_client
 from tallystick.transport.node_pool import NodePool
-from tallystick.transport.nodes import Answer, ReadMethod
+from tallystick.transport.nodes import ReadMethod, Response
 from tallystick.transport.retry import NO_DEADLINE, TimeLeft
 from tallystick.transport.submit_outcomes import Verdict
 from tallystick.transport.submitter import Submitter
@@ -263,7 +263,7 @@ class Connection:
         """Returns the estimated log time `seconds` from now, in Unix nanoseconds."""
         return TimestampNs(self._confirmer.ledger_now_ns() + int(seconds * NS_PER_S))
 
-    def within_s(self, deadline_s: float | None) -> float:
+    def read_timeout_s(self, deadline_s: float | None) -> float:
         return self.read_deadline_s if deadline_s is None else deadline_s
 
     def read_context(
@@ -277,18 +277,18 @@ class Connection:
         Raises:
             ConfigurationError: No key is available.
         """
-        return self.signers.key_to_read(signer, principal), self.within_s(deadline_s)
+        return self.signers.key_to_read(signer, principal), self.read_timeout_s(deadline_s)
 
-    async def ask(
+    async def call(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: Message,
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
         principal: PrincipalId | None = None,
-    ) -> Answer:
+    ) -> Response:
         """Sends a signed read request, trying each node until one responds."""
-        return await self.reader.ask(
+        return await self.reader.call(
             method, request, *self.read_context(signer, deadline_s, principal)
         )
 
@@ -365,7 +365,7 @@ class Connection:
         self.members.refresh_if_due(self.background_tasks)
         return self.draft(signer, None)  # a client subclass may have replaced this method
 
-    def stored(
+    def parse_envelope(
         self,
         envelope: Stored | bytes,
         principal: PrincipalId | None,
@@ -382,11 +382,11 @@ class Connection:
             principal = signer.principal
         if isinstance(envelope, Stored):
             return envelope
-        stored = Stored.from_bytes(envelope)
-        if stored.envelope[HEADER.slice_of("ledger_id")] != self.ledger_id:
+        signed = Stored.from_bytes(envelope)
+        if signed.envelope[HEADER.slice_of("ledger_id")] != self.ledger_id:
             raise InvalidArgument("The envelope is for another ledger.")
-        whose = principal or self.signers.principal_of(stored.signer)
-        return stored if whose is None else Stored.from_bytes(envelope, whose)
+        whose = principal or self.signers.principal_of(signed.signer)
+        return signed if whose is None else Stored.from_bytes(envelope, whose)
 
     async def send(
         self, record: Encodable, signer: Signer | None, deadline_s: float | None

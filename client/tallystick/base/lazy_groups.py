@@ -12,7 +12,7 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Final, Self, cast
 
-from tallystick.base.blocking_calls import Blocking, iterates, waits
+from tallystick.base.blocking_calls import Blocking, blocking, iterates
 from tallystick.base.client_base import ClientCore
 from tallystick.base.connection import Connection
 from tallystick.base.method_groups import Group, as_defined, grouped
@@ -26,19 +26,19 @@ def wrappers_of(kind: type) -> dict[str, Callable[..., object]]:
     """Returns the function that makes each public method of an async group blocking."""
     methods = vars(as_defined(kind))
     names = [name for name in methods if name == "__call__" or not name.startswith("_")]
-    return {x: waits if inspect.iscoroutinefunction(methods[x]) else iterates for x in names}
+    return {x: blocking if inspect.iscoroutinefunction(methods[x]) else iterates for x in names}
 
 
 class LazyGroup:
     """A descriptor for a blocking method group.
 
-    `twin` is the async class, as `module:name`. The blocking class is derived from it, unless
-    `handwritten` names one.
+    `async_class` is the async class, as `module:name`. The blocking class is derived from it,
+    unless `handwritten` names one.
     """
 
-    def __init__(self, twin: str, handwritten: str = "") -> None:
-        self._twin, self._handwritten = twin, handwritten
-        self.class_name = f"Blocking{twin.partition(':')[2]}"
+    def __init__(self, async_class: str, handwritten: str = "") -> None:
+        self._async_class, self._handwritten = async_class, handwritten
+        self.class_name = f"Blocking{async_class.partition(':')[2]}"
         self._loaded: Group[object] | None = None
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -65,17 +65,17 @@ class LazyGroup:
     def _import(self) -> Group[object]:
         with _LOCKS.setdefault(os.getpid(), threading.RLock()):
             if self._loaded is None:
-                twin = pkgutil.resolve_name(self._twin)
-                group = Group[object](self._blocking_class(twin), twin)
+                async_class = pkgutil.resolve_name(self._async_class)
+                group = Group[object](self._blocking_class(async_class), async_class)
                 group.name = self._name
                 self._loaded = group
             return self._loaded
 
-    def _blocking_class(self, twin: type) -> type:
+    def _blocking_class(self, async_class: type) -> type:
         if self._handwritten:
             return cast("type", pkgutil.resolve_name(self._handwritten))
-        methods = vars(as_defined(twin))
-        body = {name: wrap(methods[name]) for name, wrap in wrappers_of(twin).items()}
+        methods = vars(as_defined(async_class))
+        body = {name: wrap(methods[name]) for name, wrap in wrappers_of(async_class).items()}
         body |= {"__module__": self._module, "__doc__": f"`client.{self._name}` of a `Client`."}
         return type(self.class_name, (Blocking,), body)
 

@@ -44,13 +44,15 @@ class Group(Generic[_Kind]):
     """A descriptor that declares a method group on a client class."""
 
     def __init__(
-        self, kind: Callable[..., _Kind], twin: "Callable[[Connection], object] | None" = None
+        self,
+        kind: Callable[..., _Kind],
+        async_class: "Callable[[Connection], object] | None" = None,
     ) -> None:
         """Declares a method group. A blocking group passes the async group that it wraps as
-        `twin`.
+        `async_class`.
         """
         self._kind = kind
-        self._twin = twin
+        self._async_class = async_class
         self.name = ""
         # The class attribute that help(), inspect and mocks see.
         self._shown: object = kind
@@ -73,7 +75,9 @@ class Group(Generic[_Kind]):
         return cast("_Kind", self._shown)
 
     def make(self, connection: "Connection") -> _Kind:
-        return self._kind(connection if self._twin is None else self._twin(connection))
+        return self._kind(
+            connection if self._async_class is None else self._async_class(connection)
+        )
 
     def is_of(self, client: object) -> bool:
         """Whether the client's class has this method group and has not overridden it."""

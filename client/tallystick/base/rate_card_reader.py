@@ -42,7 +42,7 @@ class CardReader:
         options = ledger_pb2.ReadOptions(stale=stale)
         for part in id_batches(cards):
             request = ledger_pb2.GetCardsRequest(ids=part, options=options)
-            answer = await self._connection.ask(GET_CARDS, request, signer, deadline_s)
+            answer = await self._connection.call(GET_CARDS, request, signer, deadline_s)
             rows += decode_rows(CardRow, answer.rows, len(part) // len(NO_ID))
         return rows
 
@@ -176,7 +176,7 @@ class CardReader:
         request = ledger_pb2.ListPricesRequest(
             card=card, model=model or b"", page_size=MAX_CARD_LINES
         )
-        answer = await self._connection.ask(LIST_PRICES, request, signer, deadline_s)
+        answer = await self._connection.call(LIST_PRICES, request, signer, deadline_s)
         return tuple(decode_present_rows(PriceLineRow, answer.rows))
 
     async def holds_with_terms(
@@ -189,7 +189,7 @@ class CardReader:
         found: list[tuple[HoldRow | None, TermsRow | None]] = []
         for part in id_batches(holds):
             request = ledger_pb2.GetHoldsRequest(ids=part, with_terms=True)
-            answer = await self._connection.ask(GET_HOLDS, request, signer, deadline_s)
+            answer = await self._connection.call(GET_HOLDS, request, signer, deadline_s)
             count = len(part) // len(NO_ID)
             rows = decode_rows(HoldRow, answer.rows, count)
             found += zip(rows, decode_rows(TermsRow, answer.terms, count), strict=True)

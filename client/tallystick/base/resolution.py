@@ -63,7 +63,7 @@ class Resolver:
     ) -> None:
         self._connection = connection
         self._signer = connection.signers.get(signer) if isinstance(signer, Signer) else signer
-        self._deadline_s = connection.within_s(deadline_s)
+        self._deadline_s = connection.read_timeout_s(deadline_s)
         self._slots = asyncio.Semaphore(limits.BATCH_ENVELOPES_AT_ONCE)
 
     async def resolve(self, sent: object) -> EnvelopeInfo:
@@ -96,7 +96,7 @@ class Resolver:
 
     def _split(self, message: bytes, principal: PrincipalId) -> list[Stored]:
         known = principal if any(principal) else None
-        return [self._connection.stored(each, known) for each in split(message)]
+        return [self._connection.parse_envelope(each, known) for each in split(message)]
 
     async def _by_id(self, envelope_id: EnvelopeId) -> EnvelopeInfo:
         """Resolves an envelope whose signer and expiry are unknown."""

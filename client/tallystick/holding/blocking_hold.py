@@ -44,7 +44,7 @@ def _blocking(
 
     @wraps(method)
     def blocking(self: Blocking[Hold], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        hold = self._twin
+        hold = self._async_object
         is_skipped = is_generator_closing() and (sys.is_finalizing() or is_inherited(hold))
         return cast("_T", None if is_skipped else run_cleanup(method(hold, *args, **kwargs)))
 
@@ -59,7 +59,7 @@ class BlockingHold(Blocking[Hold]):
 
     @property
     def id(self) -> HoldId:
-        return self._twin.id
+        return self._async_object.id
 
     @property
     def receipt(self) -> Receipt:
@@ -68,54 +68,54 @@ class BlockingHold(Blocking[Hold]):
         Raises:
             LookupFailed: Another process created the hold.
         """
-        return self._twin.receipt
+        return self._async_object.receipt
 
     @property
     def replayed(self) -> bool:
         """Whether an earlier call placed the hold, under the same idempotency key."""
-        return self._twin.replayed
+        return self._async_object.replayed
 
     @property
     def capture_receipt(self) -> Receipt | None:
         """The receipt of this process's latest capture, or None if there has been none."""
-        return self._twin.capture_receipt
+        return self._async_object.capture_receipt
 
     @property
     def maximum(self) -> int:
         """The amount reserved, including extensions."""
-        return self._twin.maximum
+        return self._async_object.maximum
 
     @property
     def expires_at_ns(self) -> TimestampNs:
         """When the hold expires, in Unix nanoseconds."""
-        return self._twin.expires_at_ns
+        return self._async_object.expires_at_ns
 
     @property
     def captured(self) -> int:
         """The total amount captured so far, as known to this process."""
-        return self._twin.captured
+        return self._async_object.captured
 
     @property
     def is_open(self) -> bool:
         """True until this process closes the hold, even if the hold has expired."""
-        return self._twin.is_open
+        return self._async_object.is_open
 
     @property
     def observed(self) -> int:
         """The cost reported so far, capped at the hold's maximum. Closing the hold captures this
         amount.
         """
-        return self._twin.observed
+        return self._async_object.observed
 
     @property
     def room(self) -> int:
         """How much more usage the hold can cover before it must be increased."""
-        return self._twin.room
+        return self._async_object.room
 
     @property
     def is_cut(self) -> bool:
         """Whether usage exceeded the hold and `HoldExhausted` was raised."""
-        return self._twin.is_cut
+        return self._async_object.is_cut
 
     observe = _blocking(Hold.observe)
     observe_usage = _blocking(Hold.observe_usage)
@@ -126,9 +126,9 @@ class BlockingHold(Blocking[Hold]):
 
     def __enter__(self) -> Self:
         """Starts renewing the hold automatically."""
-        adopt(self._twin)
-        _ENTERED[self._twin] = None
-        background_loop().call_soon_threadsafe(self._twin.keep_open)
+        adopt(self._async_object)
+        _ENTERED[self._async_object] = None
+        background_loop().call_soon_threadsafe(self._async_object.keep_open)
         return self
 
     def __exit__(
@@ -138,7 +138,7 @@ class BlockingHold(Blocking[Hold]):
         traceback: TracebackType | None,
     ) -> None:
         """Captures observed usage and releases the rest, if the payee's key is available."""
-        hold = self._twin
+        hold = self._async_object
         if sys.is_finalizing() or is_inherited(hold):
             return
         if is_background_loop() or (is_generator_closing() and is_collecting()):
@@ -178,6 +178,6 @@ def opens(
 
     @wraps(method)
     def opening(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> BlockingHold:
-        return BlockingHold(run(as_coroutine(method(self._twin, *args, **kwargs))))
+        return BlockingHold(run(as_coroutine(method(self._async_object, *args, **kwargs))))
 
     return set_return_type(BlockingHold, opening)

@@ -37,10 +37,10 @@ class Reservation:
     def __init__(
         self,
         opened: Callable[[], Coroutine[Any, Any, Hold]],
-        finisher: BackgroundTasks | None = None,
+        background_tasks: BackgroundTasks | None = None,
     ) -> None:
         self._open_hold = opened
-        self._background_tasks = finisher or BackgroundTasks()
+        self._background_tasks = background_tasks or BackgroundTasks()
         self._hold: Hold | None = None
 
     def __await__(self) -> Generator[Any, None, Hold]:

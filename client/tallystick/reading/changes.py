@@ -27,8 +27,8 @@ from tallystick.transport.nodes import (
     GET_CHECKPOINT,
     GET_POSITION,
     LIST_CHANGES,
-    Answer,
     ReadMethod,
+    Response,
 )
 from tallystick_ledger.ids import AccountId, LedgerId
 from tallystick_ledger.signing.keys import SigningKey
@@ -100,7 +100,7 @@ class ChangeReader:
         request, offset_ns = changes_pb2.GetPositionRequest(client_at_ns=local_ns), 0
         for _ in range(limits.POSITION_ATTEMPTS):
             sent_ns = self._now_ns()
-            response = await self._open_reader().ask(GET_POSITION, request, key, deadline_s)
+            response = await self._open_reader().call(GET_POSITION, request, key, deadline_s)
             low_ns, high_ns = response.responded_ns - self._now_ns(), response.received_ns - sent_ns
             width_ns = min(high_ns - low_ns, limits.MAX_OFFSET_ERROR_NS)
             if abs(offset_ns - low_ns) > width_ns:
@@ -233,8 +233,8 @@ class ChangeReader:
         return self._reader()
 
     def _asker(self, key: SigningKey | None, deadline_s: float) -> Ask:
-        async def ask(method: ReadMethod[Answer], request: Message) -> Answer:
-            return await self._open_reader().ask(method, request, key, deadline_s)
+        async def ask(method: ReadMethod[Response], request: Message) -> Response:
+            return await self._open_reader().call(method, request, key, deadline_s)
 
         return ask
 

@@ -19,7 +19,7 @@ from tallystick.reading.change_pages import ChangeQuery, Entry, EntryPage
 from tallystick.reading.cursors import Cursor
 from tallystick.reading.history import HistoryFilter, Outcome, RecordPage, decode_page
 from tallystick.reading.row_codec import decode_rows
-from tallystick.transport.nodes import GET_ACCOUNTS, GET_STATUS, LIST_RECORDS, Answer, ReadMethod
+from tallystick.transport.nodes import GET_ACCOUNTS, GET_STATUS, LIST_RECORDS, ReadMethod, Response
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountRow
 from tallystick_proto.v1 import ledger_pb2
@@ -28,7 +28,9 @@ _TOKEN: Final = struct.Struct("<BQ16s")  # version, position, hash of the query
 
 
 class Ask(Protocol):
-    def __call__(self, method: ReadMethod[Answer], request: Message, /) -> Awaitable[Answer]: ...
+    def __call__(
+        self, method: ReadMethod[Response], request: Message, /
+    ) -> Awaitable[Response]: ...
 
 
 async def read_page(ask: Ask, query: ChangeQuery, cursor: Cursor) -> EntryPage:

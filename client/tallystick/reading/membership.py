@@ -73,7 +73,7 @@ class MembershipTracker:
     """Fetches and verifies membership changes, and updates the node pool."""
 
     def __init__(
-        self, genesis: Genesis | None, pool: NodePool, surroundings: Environment, path: Path | None
+        self, genesis: Genesis | None, pool: NodePool, environment: Environment, path: Path | None
     ) -> None:
         """Loads the membership cached at `path`, or keeps it in memory if `path` is None.
 
@@ -84,7 +84,7 @@ class MembershipTracker:
         """
         self._genesis = genesis
         self._pool = pool
-        self._environment = surroundings
+        self._environment = environment
         self._path = path
         self._looked_s = -math.inf
         self._reloaded_s = -math.inf
@@ -125,19 +125,20 @@ class MembershipTracker:
 
     def refresh_if_due(self, background_tasks: BackgroundTasks) -> None:
         """Starts a background refresh of the membership if one is due."""
-        if self._path is None and not self._pool.has_news:
+        if self._path is None and not self._pool.has_unknown_node:
             return
         try:
             now_s = asyncio.get_running_loop().time()
         except RuntimeError:  # no event loop yet: the read starts later
             return
         is_due = self._path is not None and now_s - self._looked_s >= limits.MEMBERS_EVERY_S
-        if self._known is not None and (is_due or self._pool.has_news):
+        if self._known is not None and (is_due or self._pool.has_unknown_node):
             is_first = self._looked_s == -math.inf
             refresh = self.refresh(
-                is_quick=is_first and not self._pool.has_news, is_periodic=is_due and not is_first
+                is_quick=is_first and not self._pool.has_unknown_node,
+                is_periodic=is_due and not is_first,
             )
-            self._looked_s, self._pool.has_news = now_s, False
+            self._looked_s, self._pool.has_unknown_node = now_s, False
             background_tasks.start(refresh, "Refreshing the membership")
 
     def reload_after_failures(
@@ -188,7 +189,7 @@ class MembershipTracker:
         added = successors(self._configured_tls, file, news.history)
         if not {*added} <= {*self.file.certificates}:
             certificates = news.history.named((*self.file.certificates, *added))
-            self._pool.has_news = True  # for the addresses, over a verified connection
+            self._pool.has_unknown_node = True  # for the addresses, over a verified connection
             await self._apply_update(
                 _MembershipUpdate(replace(file, certificates=certificates), news.history)
             )
@@ -323,7 +324,7 @@ class MembershipTracker:
 
 async def _get_members(node: Node, behind: int) -> ledger_pb2.GetMembersResponse:
     request = ledger_pb2.GetMembersRequest(behind=behind).SerializeToString()
-    return await node.ask(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
+    return await node.call(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
 
 
 async def _fetch_extension(fetch: _Fetch, known: _MembershipUpdate) -> _MembershipUpdate:

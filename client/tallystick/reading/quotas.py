@@ -75,7 +75,7 @@ async def read_quotas(
 ) -> Quotas:
     """Reads a principal's quotas from the presumed leader. An older node causes `ProtocolError`."""
     request = monitoring_pb2.GetQuotasRequest(principal=principal, stale=stale)
-    response = await reader.ask(GET_QUOTAS, request, key, deadline_s)
+    response = await reader.call(GET_QUOTAS, request, key, deadline_s)
     return Quotas(
         decode_quota(response.recent_envelopes),
         decode_quota(response.idempotency_keys),

@@ -54,10 +54,10 @@ from tallystick.transport.nodes import (
     GET_STATUS,
     LIST_CHANGES,
     LIST_RECORDS,
-    Answer,
     Node,
     NotConnected,
     ReadMethod,
+    Response,
 )
 from tallystick.transport.read_attempts import ReadAttempts
 from tallystick.transport.retry import Backoff
@@ -105,7 +105,7 @@ class Reader:
         self,
         pool: NodePool,
         ledger_id: LedgerId,
-        surroundings: Environment,
+        environment: Environment,
         attempt_timeout_s: float,
     ) -> None:
         """Creates a reader that connects on first use, and tries another node after
@@ -113,7 +113,7 @@ class Reader:
         """
         self._pool = pool
         self._tokens = ReadTokens(ledger_id)
-        self._environment = surroundings
+        self._environment = environment
         self._attempt_timeout_s = attempt_timeout_s
         self._follower = FollowerChoice(pool, self._linearizable_status)
 
@@ -157,13 +157,13 @@ class Reader:
         self, request: ledger_pb2.GetNettingRequest, key: SigningKey, deadline_s: float
     ) -> NettingState | None:
         """Returns a deferred unit's netting state, or None if the unit does not exist."""
-        return decode_netting(await self.ask(GET_NETTING, request, key, deadline_s))
+        return decode_netting(await self.call(GET_NETTING, request, key, deadline_s))
 
     async def limits(
         self, request: ledger_pb2.GetLimitsRequest, key: SigningKey, deadline_s: float
     ) -> SpendingLimits:
         """Returns a principal's spending limits, time zones and pending key recovery."""
-        answer = await self.ask(GET_LIMITS, request, key, deadline_s)
+        answer = await self.call(GET_LIMITS, request, key, deadline_s)
         return SpendingLimits(
             decode_present_rows(LimitRow, answer.rows),
             decode_present_rows(ZoneRow, answer.zones),
@@ -188,7 +188,7 @@ class Reader:
         found: list[_Row] = []
         while True:
             request = behind(found[-1] if found else None)
-            page = decode_present_rows(row_type, (await self.ask(method, request, *asked)).rows)
+            page = decode_present_rows(row_type, (await self.call(method, request, *asked)).rows)
             found += page
             if len(page) < (size or limits.ROWS_PER_PAGE):
                 return found
@@ -197,17 +197,17 @@ class Reader:
         self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
     ) -> EnvelopeInfo:
         """Looks up an envelope on one node, without confirming the result with a second node."""
-        answer = await self.ask(GET_ENVELOPE, request, key, deadline_s)
+        answer = await self.call(GET_ENVELOPE, request, key, deadline_s)
         return decode_envelope(answer)
 
     async def records(
         self, request: ledger_pb2.ListRecordsRequest, key: SigningKey, deadline_s: float
     ) -> ledger_pb2.ListRecordsResponse:
-        return await self.ask(LIST_RECORDS, request, key, deadline_s)
+        return await self.call(LIST_RECORDS, request, key, deadline_s)
 
     async def stream(
-        self, method: ReadMethod[Answer], request: Message, key: SigningKey
-    ) -> AsyncGenerator[Answer, None]:
+        self, method: ReadMethod[Response], request: Message, key: SigningKey
+    ) -> AsyncGenerator[Response, None]:
         """Yields one node's responses to a streaming read, until it ends or goes silent.
 
         Raises:
@@ -261,7 +261,7 @@ class Reader:
     async def ask_once(
         self,
         address: str,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: Message,
         key: SigningKey | None,
         timeout_s: float,
@@ -269,7 +269,7 @@ class Reader:
         patient: bool = False,
         now_ns: int | None = None,
         max_s: float = 0.0,
-    ) -> Answer:
+    ) -> Response:
         """Sends a read request to one node, without retrying.
 
         `key` is None if the RPC needs no signature. `patient` tries the node even if the last
@@ -314,18 +314,18 @@ class Reader:
     ) -> list[_Row | None]:
         rows: list[_Row | None] = []
         for part in id_batches(ids):
-            answer = await self.ask(method, request(ids=part), key, deadline_s)
+            answer = await self.call(method, request(ids=part), key, deadline_s)
             rows += decode_rows(row_type, answer.rows, len(part) // ID_BYTES)
         return rows
 
-    async def ask(
+    async def call(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: Message,
         key: SigningKey | None,
         deadline_s: float,
         transfer_s: float = 0.0,
-    ) -> Answer:
+    ) -> Response:
         """Sends a read request, trying each node until one responds.
 
         A response that is still arriving at the deadline gets up to `transfer_s` more.
@@ -340,12 +340,12 @@ class Reader:
 
     async def _ask_any(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: Message,
         key: SigningKey | None,
         deadline_s: float,
         transfer_s: float,
-    ) -> Answer:
+    ) -> Response:
         if method.path in _LONG_READS and (address := self._follower.address):
             loop = asyncio.get_running_loop()
             started_s, timeout_s = loop.time(), min(self._attempt_timeout_s, deadline_s / 2)
@@ -371,12 +371,12 @@ class Reader:
     async def ask_node(
         self,
         address: str,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: Message,
         deadline_s: float,
         key: SigningKey | None = None,
         transfer_s: float = 0.0,
-    ) -> Answer:
+    ) -> Response:
         """Sends a read request to one node, retrying until the deadline.
 
         A response that is still arriving then gets up to `transfer_s` more.
@@ -393,13 +393,13 @@ class Reader:
 
     async def _request_with_retries(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: bytes,
         key: SigningKey | None,
         deadline_s: float,
         address: str | None = None,
         transfer_s: float = 0.0,
-    ) -> tuple[Answer, Node]:
+    ) -> tuple[Response, Node]:
         """Sends a request with retries, and returns the response and the responding node.
 
         Tries each node in turn, or only the one at `address` if given.
@@ -413,7 +413,7 @@ class Reader:
         backoff = Backoff(self._environment.jitter)
         # Even with a short deadline, leave time to retry on another node or connection.
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
-        attempts: ReadAttempts[Answer] = ReadAttempts()
+        attempts: ReadAttempts[Response] = ReadAttempts()
         archive_error: TallystickError | None = None  # says more than a later attempt's timeout
         slow_error: TallystickError | None = None  # likewise
         lost_count = 0  # of responses that the log is lost, which need not hold for every node

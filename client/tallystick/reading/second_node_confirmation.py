@@ -54,7 +54,7 @@ from tallystick.reading.envelope_lookup import (
 from tallystick.reading.read_requests import Reader
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
-from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, ReadMethod
+from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, ReadMethod, Response
 from tallystick.transport.submit_outcomes import Verdict, comparison_key, is_done
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.cited_payments import CITING_KINDS
@@ -150,10 +150,10 @@ class Confirmer:
 
     async def agreed_result(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: Message,
         key: SigningKey,
-        read: Callable[[Answer], _Fact | Message],
+        read: Callable[[Response], _Fact | Message],
     ) -> _Fact | None:
         """Queries all nodes and returns a result that two agree on, or None.
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from tallystick.base.blocking_calls import Blocking, as_coroutine, call_in_thread, run, waits
+from tallystick.base.blocking_calls import Blocking, as_coroutine, blocking, call_in_thread, run
 from tallystick.base.method_groups import as_defined
 from tallystick.holding.blocking_hold import BlockingHold, opens
 from tallystick.holding.sizing import Sizing
@@ -37,7 +37,7 @@ class BlockingHolds(Blocking[Holds]):
 
         Works like `AsyncClient.holds.accept`. `claim` runs in a separate thread.
         """
-        accepted = self._twin.accept(
+        accepted = self._async_object.accept(
             hold,
             payer_account=payer_account,
             payee_account=payee_account,
@@ -69,16 +69,16 @@ class BlockingHolds(Blocking[Holds]):
         async def asked(hold: HoldId, amount: int) -> None:
             await call_in_thread(partial(ask_payer, hold, amount))
 
-        taken_up = self._twin.serve(
+        taken_up = self._async_object.serve(
             hold, ceiling, sizing=sizing, ask_payer=asked, signer=signer, deadline_s=deadline_s
         )
         return BlockingHold(run(as_coroutine(taken_up)))
 
-    check_capacity = waits(as_defined(Holds).check_capacity)
-    extend = waits(as_defined(Holds).extend)
-    capture = waits(as_defined(Holds).capture)
-    capture_usage = waits(as_defined(Holds).capture_usage)
-    release = waits(as_defined(Holds).release)
-    get = waits(as_defined(Holds).get)
-    list_open = waits(as_defined(Holds).list_open)
-    get_terms = waits(as_defined(Holds).get_terms)
+    check_capacity = blocking(as_defined(Holds).check_capacity)
+    extend = blocking(as_defined(Holds).extend)
+    capture = blocking(as_defined(Holds).capture)
+    capture_usage = blocking(as_defined(Holds).capture_usage)
+    release = blocking(as_defined(Holds).release)
+    get = blocking(as_defined(Holds).get)
+    list_open = blocking(as_defined(Holds).list_open)
+    get_terms = blocking(as_defined(Holds).get_terms)

@@ -39,7 +39,7 @@ async def propose_retention(
 
 async def _cap_in_force(connection: Connection, operator: Signer, deadline_s: float | None) -> int:
     """Reads the cap. Older nodes do not report it, so it then follows from their retention."""
-    reader, timeout_s = connection.reader, connection.within_s(deadline_s)
+    reader, timeout_s = connection.reader, connection.read_timeout_s(deadline_s)
     try:
         quotas = await read_quotas(reader, operator.principal, operator.key, timeout_s)
     except (ProtocolError, AccessDenied):

@@ -74,7 +74,7 @@ class Trail(Resource):
             endpoint,
             LIST_READS,
             request,
-            self._connection.within_s(deadline_s),
+            self._connection.read_timeout_s(deadline_s),
             self._connection.signers.key_to_read(signer),
         )
         return decode_reads(answer)
@@ -99,7 +99,7 @@ class Trail(Resource):
         """
         request = ledger_pb2.ListOperatorActsRequest(oldest_first=oldest_first)
         while True:
-            answer = await self._connection.ask(LIST_OPERATOR_ACTS, request, signer, deadline_s)
+            answer = await self._connection.call(LIST_OPERATOR_ACTS, request, signer, deadline_s)
             for act in answer.acts:
                 yield decode_act(act)
             request.behind = answer.behind

@@ -81,7 +81,7 @@ class Cards(Resource):
             owner=owner or b"", model=model or b"", page_size=limits.MAX_PAGE_RECORDS
         )
         while True:
-            answer = await self._connection.ask(LIST_CARDS, request, signer, deadline_s)
+            answer = await self._connection.call(LIST_CARDS, request, signer, deadline_s)
             found += decode_present_rows(CardRow, answer.rows)
             request.page_token = answer.page_token
             if not answer.page_token:

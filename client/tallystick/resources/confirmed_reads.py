@@ -22,7 +22,7 @@ from tallystick.reading.envelope_lookup import decode_envelope, envelope_request
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import decode_rows, pages_of_keys
 from tallystick.texts.address_book import UnitEntry
-from tallystick.transport.nodes import GET_ENVELOPE, GET_ROWS, Answer, ReadMethod
+from tallystick.transport.nodes import GET_ENVELOPE, GET_ROWS, ReadMethod, Response
 from tallystick.transport.retry import Backoff, TimeLeft
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
@@ -144,9 +144,9 @@ async def resolve_unit(
 
 async def agreed(
     connection: Connection,
-    method: ReadMethod[Answer],
+    method: ReadMethod[Response],
     request: Message,
-    read: Callable[[Answer], _Fact | Message],
+    read: Callable[[Response], _Fact | Message],
     signer: Signer | SigningKey | None,
     deadline_s: float | None,
 ) -> _Fact:
@@ -157,7 +157,7 @@ async def agreed(
         if time.is_over:
             raise ConnectionFailed("No two nodes returned the same response.")
         # Raises the underlying error if no node responds or the key is rejected.
-        await connection.reader.ask(method, request, key, within_s)
+        await connection.reader.call(method, request, key, within_s)
         await asyncio.sleep(backoff.next_delay_s())
     return fact
 

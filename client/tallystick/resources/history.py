@@ -136,7 +136,7 @@ class History(Resource):
             options=ledger_pb2.ReadOptions(stale=stale),
             with_conts=with_conts,
         )
-        answer = await self._connection.ask(LIST_RECORDS, request, signer, deadline_s)
+        answer = await self._connection.call(LIST_RECORDS, request, signer, deadline_s)
         return decode_page(answer, with_conts=with_conts)
 
     def of_ledger(
@@ -173,7 +173,7 @@ class History(Resource):
         next_sequence, ledger_id = from_sequence, self._connection.ledger_id
         while True:
             request = ledger_pb2.GetBlocksRequest(first_sequence=next_sequence)
-            answer = await self._connection.ask(GET_BLOCKS, request, signer, deadline_s)
+            answer = await self._connection.call(GET_BLOCKS, request, signer, deadline_s)
             if not answer.blocks:
                 return
             for behind, records in record_pages(answer.blocks):
@@ -340,7 +340,7 @@ class History(Resource):
         page = await connection.changes.page(
             replace(query, page_size=_validate_page_size(page_size)),
             parse_cursor(cursor, connection.ledger_id),
-            connection.within_s(deadline_s),
+            connection.read_timeout_s(deadline_s),
         )
         page.require_readable()
         return CursorPage(tuple(each for _, each in page.entries), page.cursor, page.has_more)
@@ -376,7 +376,9 @@ class History(Resource):
             raise InvalidArgument(
                 f"Invalid restore epoch: {epoch!r}.", advice="Pass a cursor's `epoch`, or 0."
             )
-        restores = await self._connection.changes.restores(self._connection.within_s(deadline_s))
+        restores = await self._connection.changes.restores(
+            self._connection.read_timeout_s(deadline_s)
+        )
         return combine(restores.decisions, epoch)
 
     def _query(

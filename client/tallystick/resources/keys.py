@@ -62,7 +62,7 @@ class Keys(Resource):
         whose = self._connection.principal_id(principal, signer)
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         request = ledger_pb2.GetKeysRequest(principal=whose, options=options)
-        answer = await self._connection.ask(GET_KEYS, request, signer, deadline_s, whose)
+        answer = await self._connection.call(GET_KEYS, request, signer, deadline_s, whose)
         rows = decode_present_rows(KeyRow, answer.rows)
         if at is None:
             return rows

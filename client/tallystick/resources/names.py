@@ -65,7 +65,7 @@ class Names(Resource):
             kind=kind, prefix=prefix, page_size=limits.MAX_PAGE_RECORDS
         )
         while True:
-            answer = await self._connection.ask(LIST_NAMES, request, signer, deadline_s)
+            answer = await self._connection.call(LIST_NAMES, request, signer, deadline_s)
             found += _decode_names(answer.names)
             request.page_token = answer.page_token
             if not answer.page_token:
@@ -83,7 +83,7 @@ class Names(Resource):
         ids = [self._ids.plain(NameId, name) for name in names]
         for part in id_batches(ids, limits.MAX_NAMES_PER_READ):
             request = ledger_pb2.GetNamesRequest(ids=part)
-            answer = await self._connection.ask(GET_NAMES, request, signer, deadline_s)
+            answer = await self._connection.call(GET_NAMES, request, signer, deadline_s)
             found |= {each.id: each for each in _decode_names(answer.names)}
         return found
 

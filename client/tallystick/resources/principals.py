@@ -303,7 +303,7 @@ class Principals(Resource):
             sealed = bytes.fromhex(noted[step])
             try:
                 receipt = await self._connection.submitter.submit(
-                    self._connection.stored(sealed, None, who), deadline_s
+                    self._connection.parse_envelope(sealed, None, who), deadline_s
                 )
                 receipt.require_ok()
             except TooLate:  # it changed nothing and never will

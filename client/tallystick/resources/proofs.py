@@ -104,7 +104,7 @@ class Proofs(Resource):
                 "Expected a 16-byte account ID and a sequence number from 1 to 2**64 - 1."
             )
         request = ledger_pb2.GetReceiptRequest(account=account, sequence=sequence)
-        answer = await self._connection.ask(GET_RECEIPT, request, signer, deadline_s)
+        answer = await self._connection.call(GET_RECEIPT, request, signer, deadline_s)
         if not answer.receipt:
             return None
         try:
@@ -117,7 +117,7 @@ class Proofs(Resource):
             raise ProtocolError(
                 f"A node returned the receipt of a different record, {receipt.sequence}."
             )
-        within_s = self._connection.within_s(deadline_s)
+        within_s = self._connection.read_timeout_s(deadline_s)
         note = await collect_signatures(
             self._connection, receipt.checkpoint, history, quorum, within_s, majority_after_s
         )
@@ -150,7 +150,7 @@ class Proofs(Resource):
         """
         self._known_genesis()
         connection, account = self._connection, self._ids.account(account)
-        history, within_s = connection.members.history, connection.within_s(deadline_s)
+        history, within_s = connection.members.history, connection.read_timeout_s(deadline_s)
         needed = quorum or history.check(receipt.checkpoint).node_count
         request = ledger_pb2.GetLabelsRequest(account=account, sequence=receipt.sequence)
         key, cause = connection.signers.key_to_read(signer), ""
@@ -210,11 +210,11 @@ class Proofs(Resource):
             InvalidArgument: `since` is not signed by a node of this ledger.
         """
         self._known_genesis()
-        within_s = self._connection.within_s(deadline_s)
+        within_s = self._connection.read_timeout_s(deadline_s)
         history = await self._connection.members.refresh()
         old = None if since is None else _verify_note(since, history)
         request = ledger_pb2.GetCheckpointRequest(old_size=0 if old is None else old.size)
-        answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+        answer = await self._connection.reader.call(GET_CHECKPOINT, request, None, within_s)
         note, new = read_checkpoint(answer, history)
         if since is not None and old is not None and not _extends(new, old, answer.consistency):
             if answer.restorations:
@@ -253,10 +253,13 @@ class Proofs(Resource):
             raise InvalidArgument(
                 f"Invalid log sizes: {old_size} and {size}. The log has {latest.size} envelopes."
             )
-        history, within_s = self._connection.members.history, self._connection.within_s(deadline_s)
+        history, within_s = (
+            self._connection.members.history,
+            self._connection.read_timeout_s(deadline_s),
+        )
         request = ledger_pb2.GetCheckpointRequest(size=size, old_size=old_size)
         try:
-            answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+            answer = await self._connection.reader.call(GET_CHECKPOINT, request, None, within_s)
         except ProtocolError as error:
             if grpc.StatusCode.INVALID_ARGUMENT.name not in error.details:
                 raise
@@ -338,11 +341,11 @@ class Proofs(Resource):
             ConfigurationError: The client was not given the genesis.
         """
         self._known_genesis()
-        within_s = self._connection.within_s(deadline_s)
+        within_s = self._connection.read_timeout_s(deadline_s)
         request = ledger_pb2.GetMembersRequest(behind=_ALL_STEPS)
         # Older releases do not support membership changes, and only a faulty node denies access.
         with suppress(ProtocolError, AccessDenied):
-            await self._connection.reader.ask(GET_MEMBERS, request, None, within_s)
+            await self._connection.reader.call(GET_MEMBERS, request, None, within_s)
         await self._connection.members.refresh()
         return self._connection.members.file
 
@@ -390,7 +393,7 @@ class Proofs(Resource):
         A `size` of 0 requests the latest checkpoint.
         """
         request, reader = ledger_pb2.GetCheckpointRequest(size=size), self._connection.reader
-        within_s = self._connection.within_s(deadline_s)
+        within_s = self._connection.read_timeout_s(deadline_s)
         asked = [
             asyncio.create_task(reader.ask_node(address, GET_CHECKPOINT, request, within_s))
             for address in endpoints or self._connection.pool.addresses
@@ -430,11 +433,11 @@ class Proofs(Resource):
         """
         request = ledger_pb2.GetBlocksRequest(first_sequence=sequence)
         key = self._connection.signers.key_to_read(signer)
-        within_s, reader = self._connection.within_s(deadline_s), self._connection.reader
+        within_s, reader = self._connection.read_timeout_s(deadline_s), self._connection.reader
         # A page can have two full blocks, which outlast the default timeout on a thin link.
         transfer_s = limits.MAX_TRANSFER_S if deadline_s is None else 0.0
         if endpoint is None:
-            answer = await reader.ask(GET_BLOCKS, request, key, within_s, transfer_s)
+            answer = await reader.call(GET_BLOCKS, request, key, within_s, transfer_s)
         else:
             answer = await reader.ask_node(endpoint, GET_BLOCKS, request, within_s, key, transfer_s)
         return [(each.block, each.applied) for each in answer.blocks]
@@ -521,7 +524,7 @@ class Proofs(Resource):
             return
         left = Checkpoint(old.origin, found.size, found.root)
         request = ledger_pb2.GetCheckpointRequest(size=new.size, old_size=found.size)
-        proof = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+        proof = await self._connection.reader.call(GET_CHECKPOINT, request, None, within_s)
         if _extends(new, left, proof.consistency):
             raise LedgerRestored(
                 since.encode(),
@@ -536,7 +539,7 @@ class Proofs(Resource):
         ProtocolError.
         """
         request = ledger_pb2.GetCheckpointRequest(size=old.size)
-        answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+        answer = await self._connection.reader.call(GET_CHECKPOINT, request, None, within_s)
         note, tree = read_checkpoint(answer, self._connection.members.history)
         if tree.size == old.size and tree.root != old.root:
             raise LedgerForked(since.encode(), note.encode())

@@ -196,7 +196,7 @@ class Orders(Resource):
         """
         connection, request = self._connection, ledger_pb2.GetOrdersRequest(with_powers=True)
         try:
-            await connection.ask(GET_ORDERS, request, signer, deadline_s)
+            await connection.call(GET_ORDERS, request, signer, deadline_s)
         except AccessDenied:  # most likely true, so the other nodes get little time to contradict
             key, encoded = connection.signers.key_to_read(signer), None
             with suppress(TimeoutError):
@@ -267,7 +267,7 @@ class Orders(Resource):
 
         said = await asyncio.gather(*map(ask, self._connection.pool.witnesses))
         found = [answer for answer in said if answer is not None]
-        return found or [await reader.ask(GET_ORDERS, request, key, wait_s)]
+        return found or [await reader.call(GET_ORDERS, request, key, wait_s)]
 
 
 def _comparison_key(order: ledger_pb2.Order) -> tuple[bytes, bytes]:

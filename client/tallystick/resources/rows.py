@@ -103,7 +103,7 @@ class Rows(Resource):
         found: list[_Row | None] = []
         for part in pages_of_keys(kind, keys):
             request = ledger_pb2.GetRowsRequest(table=kind.TABLE, keys=part, options=options)
-            answer = await self._connection.ask(GET_ROWS, request, signer, deadline_s)
+            answer = await self._connection.call(GET_ROWS, request, signer, deadline_s)
             found += decode_rows(kind, answer)
         return found
 
@@ -116,7 +116,7 @@ async def read_pages(
 ) -> AsyncGenerator[list[_Row], None]:
     """Yields the pages of a list. `asking` is the signing key and the timeout for each page."""
     while True:
-        answer = await connection.reader.ask(GET_ROWS, request, *asking)
+        answer = await connection.reader.call(GET_ROWS, request, *asking)
         yield [row for row in decode_rows(kind, answer) if row is not None]
         request.after = answer.next
         if not answer.next:

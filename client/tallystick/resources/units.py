@@ -354,7 +354,7 @@ class Units(Resource):
         """
         ids = await self._resolve_all(units, signer, deadline_s)
         request = ledger_pb2.GetOrdersRequest(supply_of=ids)
-        response = await self._connection.ask(GET_ORDERS, request, signer, deadline_s)
+        response = await self._connection.call(GET_ORDERS, request, signer, deadline_s)
         if len(response.supplies) != len(ids):
             raise ProtocolError(
                 "The node cannot report a unit's totals.",
@@ -458,7 +458,7 @@ class Units(Resource):
         try:
             owner = self._connection.signers.principal_to_read(signer)
             request = ledger_pb2.GetRowsRequest(table=Table.ACCOUNT, of=Table.PRINCIPAL, id=owner)
-            answer = await self._connection.ask(GET_ROWS, request, signer, deadline_s)
+            answer = await self._connection.call(GET_ROWS, request, signer, deadline_s)
         except (AccessDenied, ConfigurationError):  # this key cannot read accounts
             return set()
         return {row.unit for row in decode_rows(AccountRow, answer) if row}

@@ -51,7 +51,7 @@ class RecentProjection(Projection):
         connection = self._client._connection  # noqa: SLF001 - for the position of a row
         for account in accounts:
             request = GetAccountsRequest(ids=account)
-            response = run(connection.ask(GET_ACCOUNTS, request, None, None))
+            response = run(connection.call(GET_ACCOUNTS, request, None, None))
             for row in decode_present_rows(AccountRow, response.rows):
                 self.add(account, row.owner, row.unit)
                 self._db.execute(

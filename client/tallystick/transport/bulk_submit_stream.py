@@ -37,9 +37,9 @@ from tallystick.transport.submit_outcomes import (
     ELSEWHERE,
     FULL,
     STATE_DEPENDENT_CODES,
+    AttemptResult,
     Lookup,
     PendingEnvelope,
-    Step,
     comparison_key,
     is_done,
     record_rpc_failure,
@@ -103,7 +103,7 @@ class SubmitStream(Delivery[MessageOutcome]):
     def __init__(
         self,
         pool: NodePool,
-        surroundings: Environment,
+        environment: Environment,
         attempt_timeout_s: float,
         lookup: Lookup | None = None,
     ) -> None:
@@ -111,7 +111,7 @@ class SubmitStream(Delivery[MessageOutcome]):
 
         Without `lookup`, rejections are not confirmed with a second node.
         """
-        super().__init__(pool, surroundings, attempt_timeout_s)
+        super().__init__(pool, environment, attempt_timeout_s)
         self._lookup = lookup
         self._judged: dict[asyncio.Task[None], PendingEnvelope[MessageOutcome]] = {}
         self._window = SendWindow(limits.STREAM_WINDOW)
@@ -120,7 +120,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         self._departures: dict[asyncio.Future[MessageOutcome], Departure] = {}
         self._unanswered: list[PendingEnvelope[MessageOutcome]] = []  # oldest first
         self._changed = asyncio.Event()
-        self._backoff = Backoff(surroundings.jitter)
+        self._backoff = Backoff(environment.jitter)
         self._runner: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -140,7 +140,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             sent.future.cancel()
         for task in self._judged:
             task.cancel()
-        self._alarm.cancel()
+        self._deadline_timer.cancel()
         if self._runner is not None:
             self._runner.cancel()
             await asyncio.gather(self._runner, return_exceptions=True)
@@ -173,12 +173,12 @@ class SubmitStream(Delivery[MessageOutcome]):
         future: asyncio.Future[MessageOutcome] = asyncio.get_running_loop().create_future()
         future.add_done_callback(self._on_finished)
         self._window.add(future, len(message))
-        stored = replace(first, envelope=message)
+        signed = replace(first, envelope=message)
         sent = PendingEnvelope(
-            stored, future, self.give_up_at(first), is_single_node=self._pool.is_single_node
+            signed, future, self.give_up_at(first), is_single_node=self._pool.is_single_node
         )
         self._unanswered.append(sent)
-        self._alarm.schedule(sent.give_up_at)
+        self._deadline_timer.schedule(sent.deadline_at_s)
         self._changed.set()
         return future
 
@@ -207,24 +207,26 @@ class SubmitStream(Delivery[MessageOutcome]):
             self._changed.clear()
             await self._changed.wait()
 
-    async def _attempt(self, node: Node, batch: list[PendingEnvelope[MessageOutcome]]) -> Step:
+    async def _attempt(
+        self, node: Node, batch: list[PendingEnvelope[MessageOutcome]]
+    ) -> AttemptResult:
         """Streams pending messages to one node until a failure requires a retry."""
-        if redirect := await node.redirect(batch[0].stored.size_bytes, self._attempt_timeout_s):
-            return self._handle_response(redirect, node.address) or Step()
+        if redirect := await node.redirect(batch[0].signed.size_bytes, self._attempt_timeout_s):
+            return self._handle_response(redirect, node.address) or AttemptResult()
         call: _Call = node.submit_stream()
         writer = asyncio.get_running_loop().create_task(self._write(call))
         try:
             while True:
                 await self._wait_for_pending()
-                size_bytes = batch[0].stored.size_bytes
+                size_bytes = batch[0].signed.size_bytes
                 response = await node.upload(
                     lambda _: call.read(), size_bytes, self._attempt_timeout_s
                 )
                 if not isinstance(response, wire.SubmitResponse):
                     return _record_stream_failure(batch, f"{node.address} ended the stream")
-                step = self._handle_response(response, node.address)
-                if step is not None:
-                    return step
+                attempt = self._handle_response(response, node.address)
+                if attempt is not None:
+                    return attempt
         except grpc.aio.AioRpcError as error:
             self._window.on_failure()
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -239,33 +241,33 @@ class SubmitStream(Delivery[MessageOutcome]):
 
     async def _write(self, call: _Call) -> None:
         while True:
-            sent = next((each for each in self._unanswered if not each.under_way), None)
+            sent = next((each for each in self._unanswered if not each.in_flight), None)
             if sent is None:
                 self._changed.clear()
                 await self._changed.wait()
             elif sent.future.done():  # its caller believes that nothing was sent
                 self._unanswered[:] = [each for each in self._unanswered if each is not sent]
             else:
-                sent.under_way = True
-                self._departures[sent.future] = self._window.on_send(sent.stored.size_bytes)
-                await call.write(sent.stored.envelope)
+                sent.in_flight = True
+                self._departures[sent.future] = self._window.on_send(sent.signed.size_bytes)
+                await call.write(sent.signed.envelope)
 
-    def _handle_response(self, response: wire.SubmitResponse, source: str) -> Step | None:
-        """Applies a response to the oldest pending message. Returns a retry decision (`Step`) if
-        the message must be resent.
+    def _handle_response(self, response: wire.SubmitResponse, source: str) -> AttemptResult | None:
+        """Applies a response to the oldest pending message. Returns a retry decision
+        (`AttemptResult`) if the message must be resent.
         """
         codes = status_codes(response)
         if not codes or not self._unanswered:
             return _record_stream_failure(self._unanswered, "a node's response is malformed")
         sent = self._unanswered[0]
         again = codes & ELSEWHERE
-        if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
+        if not again and not (sent.is_in_doubt and codes & STATE_DEPENDENT_CODES):
             del self._unanswered[0]
             self._backoff.reset()  # this node works
             if departure := self._departures.get(sent.future):
                 self._window.on_response(response, departure)
             outcome = MessageOutcome(
-                sent.stored.envelope,
+                sent.signed.envelope,
                 response.outcomes,
                 response.results,
                 response.clock_jump_left_ms,
@@ -281,11 +283,11 @@ class SubmitStream(Delivery[MessageOutcome]):
                 task.add_done_callback(self._judged.pop)
             return None
         # The node responded, so this attempt leaves doubt only if it may have committed a part.
-        sent.under_way = Code.UNAVAILABLE in again or bool(codes - again)
+        sent.in_flight = Code.UNAVAILABLE in again or bool(codes - again)
         names = ", ".join(Code(code).name for code in sorted(again))
         why = names or ("a rejection that does not rule out an earlier attempt")
         _record_stream_failure(self._unanswered, FULL if response.storage_full else why)
-        return Step(
+        return AttemptResult(
             node_failed=Code.UNAVAILABLE in again,
             not_leader=Code.NOT_LEADER in again,
             leader=response.leader,
@@ -305,7 +307,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         unconfirmed = f"{source} rejected part of it, and no other node confirmed that"
         if outcome.clock_jump_left_ms:
             unconfirmed += f". {node_clock_jumped(outcome.clock_jump_left_ms).details}"
-        sent.doubt = True
+        sent.is_in_doubt = True
 
         async def confirm(envelope: bytes, verdict: Receipt | Refused) -> None:
             async with self._lookup_slots:
@@ -338,5 +340,7 @@ def status_codes(response: wire.SubmitResponse) -> set[int]:
     return {row[0] for row in OUTCOME.iter_unpack(response.outcomes)}
 
 
-def _record_stream_failure(batch: list[PendingEnvelope[MessageOutcome]], cause: str) -> Step:
+def _record_stream_failure(
+    batch: list[PendingEnvelope[MessageOutcome]], cause: str
+) -> AttemptResult:
     return record_rpc_failure(batch, ConnectionFailed(cause))

@@ -57,17 +57,17 @@ class DirectConnection(asyncio.Protocol):
 
     Attributes:
         ended: Set when the connection closes.
-        is_mute: Whether messages were sent but no response has ever arrived.
+        never_responded: Whether messages were sent but no response has ever arrived.
     """
 
     def __init__(self) -> None:
         self.ended = asyncio.Event()
-        self.is_mute = False
+        self.never_responded = False
         self._has_answered = False
         self._transport: SecureTransport | None = None
         self._unanswered: deque[_PendingRequest] = deque()
-        self._alarm = DeadlineTimer(self._expire_overdue)
-        self._cutter = FrameDecoder(limits.MAX_GRPC_MESSAGE_BYTES)
+        self._deadline_timer = DeadlineTimer(self._expire_overdue)
+        self._decoder = FrameDecoder(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._sent_s = self._received_s = self._loop.time()
         self._answered_s = -math.inf
@@ -87,11 +87,11 @@ class DirectConnection(asyncio.Protocol):
         if self._transport is None:
             raise_rpc_error(grpc.StatusCode.UNAVAILABLE, "the direct connection is closed")
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
-        self.is_mute = not self._has_answered
+        self.never_responded = not self._has_answered
         self._sent_s = now_s = self._loop.time()
         asked = _PendingRequest(asyncio.Future(loop=self._loop), now_s, timeout_s)
         self._unanswered.append(asked)
-        self._alarm.schedule(now_s + timeout_s)
+        self._deadline_timer.schedule(now_s + timeout_s)
         return asked.answer
 
     def end(self) -> None:
@@ -134,15 +134,15 @@ class DirectConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Decodes responses and matches them to pending requests, in order."""
         self._received_s = self._loop.time()
-        for message in self._cutter.feed(data):
+        for message in self._decoder.feed(data):
             self._on_response(message)
-        if self._cutter.is_broken:
+        if self._decoder.is_broken:
             self.end()
 
     def connection_lost(self, _: Exception | None) -> None:
         """Fails all pending requests with UNAVAILABLE."""
         self._transport = None
-        self._alarm.cancel()
+        self._deadline_timer.cancel()
         self.ended.set()
         while self._unanswered:
             self._unanswered.popleft().end(
@@ -159,11 +159,13 @@ class DirectConnection(asyncio.Protocol):
         except wire.WireError as error:
             asked.end(make_rpc_error(grpc.StatusCode.INTERNAL, f"invalid response: {error}"))
         else:
-            self._has_answered, self.is_mute = True, False
+            self._has_answered, self.never_responded = True, False
             asked.end(response)
 
 
-async def open_link(address: str, port: int, tls: bytes, name: str) -> DirectConnection:
+async def open_direct_connection(
+    address: str, port: int, tls: bytes, name: str
+) -> DirectConnection:
     """Opens a direct TLS connection to a node, using the host from its client `address` and the
     given `port`.
 

@@ -41,7 +41,7 @@ class NodePool:
         witnesses: The addresses that were configured or passed to `update_members`. Only these can
             confirm a response, because a malicious node could invent others.
         is_single_node: Whether there is only one such node, so that nothing can be confirmed.
-        has_news: Whether a leader hint named an unknown node, which may have just joined.
+        has_unknown_node: Whether a leader hint named an unknown node, which may have just joined.
         on_unknown_ca: See `Node`. Set it before the first connection.
         on_node_failure: Called on the event loop whenever a node has failed a request.
     """
@@ -72,7 +72,7 @@ class NodePool:
         self.witnesses = tuple(self._addresses)
         self.is_single_node = len(self.witnesses) == 1
         self._target = 0
-        self.has_news = False
+        self.has_unknown_node = False
         self.on_unknown_ca: Callable[[], None] = lambda: None
         self.on_node_failure: Callable[[], None] = lambda: None
         self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
@@ -223,7 +223,7 @@ class NodePool:
             if address not in self._addresses and len(self._addresses) < limits.MAX_ENDPOINTS:
                 self._addresses.append(address)
                 self.configured |= {address}
-                self.has_news = True
+                self.has_unknown_node = True
 
     def update_cas(self, tls: Callable[[bytes], bytes]) -> None:
         """Updates the trusted CA certificates by calling `tls`, and reconnects if they have
@@ -289,7 +289,7 @@ class NodePool:
                 self.on_failure(node)
                 return False
             self._addresses.append(hint.address)
-            self.has_news = True
+            self.has_unknown_node = True
         if self._addresses[self._target] == node.address:
             self._target = self._addresses.index(hint.address)
             self._referrer = self._referrer or node.address

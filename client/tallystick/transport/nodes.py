@@ -23,7 +23,7 @@ from google.protobuf.message import Message
 
 from tallystick import limits
 from tallystick.results import OUTCOME
-from tallystick.transport.direct_connection import DirectConnection, open_link
+from tallystick.transport.direct_connection import DirectConnection, open_direct_connection
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
 from tallystick.transport.tls_failures import TlsFailure, tls_failure
@@ -33,18 +33,18 @@ from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 _Message = TypeVar("_Message", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
-class ReadMethod(Generic[Answer]):
+class ReadMethod(Generic[Response]):
     """A read RPC's response decoder and full method name. A read request's signed token covers that
     name.
     """
 
     path: str
-    decode: Callable[[bytes], Answer]
+    decode: Callable[[bytes], Response]
 
 
 def _read_method(answer: type[_Message], service: str = wire.SERVICE) -> ReadMethod[_Message]:
@@ -163,19 +163,19 @@ class Node:
         self.handshake_s = 0.0
         self._dialed_s: float | None = None  # when the connection attempt in progress began
         self._reads: set[asyncio.Task[object]] = set()
-        self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
+        self._should_reconnect = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
         self.watch = TransferWatch(partial(dial, address, credentials, name))
         self._led_s = -math.inf  # when it last responded to a large message as the leader
-        self._line = PersistentStream(self.submit_stream, self._on_direct_port)
-        self._link: DirectConnection | None = None
-        self._link_name = ""  # the node name that the direct connection verified, if any
-        self._linking: asyncio.Task[None] | None = None
-        self._no_links_until_s = -math.inf
+        self._persistent_stream = PersistentStream(self.submit_stream, self._on_direct_port)
+        self._direct_connection: DirectConnection | None = None
+        self._direct_name = ""  # the node name that the direct connection verified, if any
+        self._direct_task: asyncio.Task[None] | None = None
+        self._no_direct_until_s = -math.inf
         self._calls = 0  # in progress
         self._waiting = 0  # the calls in progress that use the current channel
         self._silent_since_s = math.inf  # since when calls have waited without any response
-        self._patience_s = limits.SILENCE_S
+        self._silence_timeout_s = limits.SILENCE_S
 
     async def submit(
         self,
@@ -200,7 +200,7 @@ class Node:
             return None
         self.watch.connect()
         try:
-            status = await self.ask(GET_STATUS, b"", None, timeout_s)
+            status = await self.call(GET_STATUS, b"", None, timeout_s)
         except grpc.aio.AioRpcError as error:
             if _is_silence(error):
                 raise
@@ -211,8 +211,8 @@ class Node:
         return wire.SubmitResponse(_NOT_LEADER, leader=hint if hint.address else None)
 
     async def upload(
-        self, start: Callable[[float], Awaitable[Answer]], size_bytes: int, timeout_s: float
-    ) -> Answer:
+        self, start: Callable[[float], Awaitable[Response]], size_bytes: int, timeout_s: float
+    ) -> Response:
         """Awaits the response to a message that may be large, or may wait behind a large one.
 
         `start` is called with the longest time to wait.
@@ -227,76 +227,78 @@ class Node:
 
     async def _send(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
         """Sends one Submit message by the fastest available transport."""
-        if self.has_link_for(len(message)):
+        if self.can_send_directly(len(message)):
             return await self._await_response(
-                cast("DirectConnection", self._link).send(message, timeout_s)
+                cast("DirectConnection", self._direct_connection).send(message, timeout_s)
             )
-        line = self._line
-        if line.is_worthwhile:
+        stream = self._persistent_stream
+        if stream.is_worthwhile:
             with suppress(StreamUnavailable):
-                return await self._await_submit(line, line.ask(message, timeout_s))
+                return await self._await_submit(stream, stream.call(message, timeout_s))
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]
         call = self._channel.unary_unary(
             wire.SUBMIT_METHOD,
             request_serializer=wire.encode_submit_request,
             response_deserializer=wire.decode_submit_response,
         )
-        return await self._await_submit(line, call(message, timeout=timeout_s))
+        return await self._await_submit(stream, call(message, timeout=timeout_s))
 
-    def has_link_for(self, size_bytes: int) -> bool:
-        return self._link is not None and self._link.can_send(size_bytes)
+    def can_send_directly(self, size_bytes: int) -> bool:
+        return self._direct_connection is not None and self._direct_connection.can_send(size_bytes)
 
     async def _await_submit(
-        self, line: PersistentStream, call: Awaitable[wire.SubmitResponse]
+        self, stream: PersistentStream, call: Awaitable[wire.SubmitResponse]
     ) -> wire.SubmitResponse:
         answer = await self._await_response(call)
-        line.on_response()
+        stream.on_response()
         return answer
 
     def _on_direct_port(self, port: int, name: str) -> None:
         """Opens a direct connection to the port that the node advertised, if possible."""
-        if self._linking is not None and not self._linking.done():
+        if self._direct_task is not None and not self._direct_task.done():
             return
-        if asyncio.get_running_loop().time() < self._no_links_until_s:
+        if asyncio.get_running_loop().time() < self._no_direct_until_s:
             return
         if isinstance(self._tls, bytes) and not proxy_variable(self.address):
-            self._link_name = self._name or name
-            link = self._open_direct(port, self._tls)
-            self._linking = asyncio.get_running_loop().create_task(link)
+            self._direct_name = self._name or name
+            connection = self._open_direct(port, self._tls)
+            self._direct_task = asyncio.get_running_loop().create_task(connection)
 
     async def _open_direct(self, port: int, tls: bytes) -> None:
         """Opens a direct connection, and closes it if this task is cancelled."""
         with suppress(OSError, ValueError):  # includes ssl.SSLError and TimeoutError
-            self._link = link = await open_link(self.address, port, tls, self._link_name)
+            self._direct_connection = connection = await open_direct_connection(
+                self.address, port, tls, self._direct_name
+            )
             try:
-                await link.ended.wait()
+                await connection.ended.wait()
             finally:
-                link.end()
-                if link.is_mute:  # probably another service or a middlebox
+                connection.end()
+                if connection.never_responded:  # probably another service or a middlebox
                     now_s = asyncio.get_running_loop().time()
-                    self._no_links_until_s = now_s + limits.LINK_IDLE_S
+                    self._no_direct_until_s = now_s + limits.LINK_IDLE_S
 
     def follow_leader_hint(self) -> None:
         """Records a NOT_LEADER response."""
-        self._was_unhelpful = True
+        self._should_reconnect = True
         self._led_s = -math.inf
-        if not self._link_name:
+        if not self._direct_name:
             # It may lead to another node of the same host. No new one opens until it has idled out.
-            self._link = None
+            self._direct_connection = None
 
     def try_another(self) -> None:
         """Reconnects if the node could not help, so that a load balancer can pick another."""
-        if self._was_unhelpful and self._channel.get_state() is grpc.ChannelConnectivity.READY:
+        if self._should_reconnect and self._channel.get_state() is grpc.ChannelConnectivity.READY:
             self.open(self._tls)
 
     def drop_connections(self) -> None:
         """Closes the node's persistent gRPC stream and its direct TLS connection."""
-        self._line.end()
-        if self._linking is not None:
-            self._linking.cancel()
-        if self._link is not None:
-            self._link.end()
-        self._linking = self._link = None
+        self._persistent_stream.end()
+        if self._direct_task is not None:
+            self._direct_task.cancel()
+        if self._direct_connection is not None:
+            self._direct_connection.end()
+        self._direct_task = self._direct_connection = None
 
     def submit_stream(self) -> "grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]":
         call: grpc.aio.StreamStreamMultiCallable[bytes, wire.SubmitResponse]
@@ -307,29 +309,29 @@ class Node:
         )
         return call()
 
-    async def ask(
+    async def call(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: bytes,
         token: bytes | None,
         timeout_s: float,
         max_s: float = 0.0,
-    ) -> Answer:
+    ) -> Response:
         """Sends one serialized read request, with a signed authentication token if the RPC needs
         one. While a large message is in transit, `timeout_s` is extended up to `max_s`.
         """
         watch, metadata, max_s = self.watch, _read_metadata(token), max(timeout_s, max_s)
         if method.path in _SMALL_READS and len(request) <= _SMALL_REQUEST_BYTES:
-            call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, Response] = self._channel.unary_unary(
                 method.path, response_deserializer=method.decode
             )
             if not watch.is_busy:
                 return await self._await_response(
                     call(request, timeout=timeout_s, metadata=metadata)
                 )
-            answer: Awaitable[Answer] = call(request, timeout=max_s, metadata=metadata)
+            answer: Awaitable[Response] = call(request, timeout=max_s, metadata=metadata)
         else:  # only a streaming call reports the response's headers before its body
-            stream: grpc.aio.UnaryStreamMultiCallable[bytes, Answer] = self._channel.unary_stream(
+            stream: grpc.aio.UnaryStreamMultiCallable[bytes, Response] = self._channel.unary_stream(
                 method.path, response_deserializer=method.decode
             )
             answer = watch.download(stream(request, timeout=max_s, metadata=metadata))
@@ -337,18 +339,18 @@ class Node:
 
     def start_read(
         self,
-        method: ReadMethod[Answer],
+        method: ReadMethod[Response],
         request: bytes,
         token: bytes | None,
         timeout_s: float,
         max_s: float = 0.0,
-    ) -> asyncio.Task[Answer]:
-        """Runs `ask` in a task, which the caller may stop waiting for.
+    ) -> asyncio.Task[Response]:
+        """Runs `call` in a task, which the caller may stop waiting for.
 
         The farthest node loses every race between nodes. If those calls were cancelled, its
         connection would seem dead.
         """
-        task = asyncio.create_task(self.ask(method, request, token, timeout_s, max_s))
+        task = asyncio.create_task(self.call(method, request, token, timeout_s, max_s))
         self._reads.add(task)
         task.add_done_callback(self._on_read_done)
         return task
@@ -359,10 +361,10 @@ class Node:
             task.exception()  # otherwise asyncio logs an error that nobody waited for
 
     def follow(
-        self, method: ReadMethod[Answer], request: bytes, token: bytes | None
-    ) -> "grpc.aio.UnaryStreamCall[bytes, Answer]":
+        self, method: ReadMethod[Response], request: bytes, token: bytes | None
+    ) -> "grpc.aio.UnaryStreamCall[bytes, Response]":
         """Starts a server-streaming read call."""
-        call: grpc.aio.UnaryStreamMultiCallable[bytes, Answer] = self._channel.unary_stream(
+        call: grpc.aio.UnaryStreamMultiCallable[bytes, Response] = self._channel.unary_stream(
             method.path, response_deserializer=method.decode
         )
         return call(request, metadata=_read_metadata(token))
@@ -374,7 +376,7 @@ class Node:
         """
         return not self._calls
 
-    async def _await_response(self, call: Awaitable[Answer]) -> Answer:
+    async def _await_response(self, call: Awaitable[Response]) -> Response:
         """Awaits a call, and replaces the connection if the node stays silent."""
         self._call_began()
         channel = self._channel
@@ -383,7 +385,7 @@ class Node:
             answer = await call
         except grpc.aio.AioRpcError as error:
             is_silent = _is_silence(error)
-            self._was_unhelpful |= error.code() is grpc.StatusCode.UNAVAILABLE
+            self._should_reconnect |= error.code() is grpc.StatusCode.UNAVAILABLE
             raise
         else:
             is_silent = False
@@ -402,7 +404,7 @@ class Node:
     def _call_ended(self, *, is_silent: bool) -> None:
         self._waiting -= 1
         if not is_silent:
-            self._patience_s = limits.SILENCE_S
+            self._silence_timeout_s = limits.SILENCE_S
             self._silent_since_s = self._loop.time() if self._waiting else math.inf
         else:
             self.replace_if_silent()
@@ -410,24 +412,24 @@ class Node:
     def replace_if_silent(self) -> None:
         """Replaces the connection if calls have waited too long without any response."""
         since_s = self._silent_since_s
-        if since_s < math.inf and self._loop.time() - since_s >= self._patience_s:
+        if since_s < math.inf and self._loop.time() - since_s >= self._silence_timeout_s:
             self.replace()
 
     def replace(self) -> None:
         """Replaces a connection that appears to be dead."""
         self.open(self._tls)
-        self._patience_s = min(2 * self._patience_s, limits.MAX_SILENCE_S)
+        self._silence_timeout_s = min(2 * self._silence_timeout_s, limits.MAX_SILENCE_S)
         self._lost(self)
 
     def open(self, tls: Trust) -> None:
         """Replaces the gRPC channel with a new one that trusts the CA certificates in `tls`."""
         self._tls = tls
         self.drop_connections()
-        self._line = PersistentStream(self.submit_stream, self._on_direct_port)
+        self._persistent_stream = PersistentStream(self.submit_stream, self._on_direct_port)
         self._channel = dial(self.address, tls, self._name)
         self.watch = TransferWatch(partial(dial, self.address, tls, self._name))
         self._led_s = -math.inf
-        self._was_unhelpful = False
+        self._should_reconnect = False
         self._waiting = 0
         self._silent_since_s = math.inf
         self._dialed_s = None

@@ -74,7 +74,7 @@ class PersistentStream:
     def on_response(self) -> None:
         self._answered_s = asyncio.get_running_loop().time()
 
-    async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
+    async def call(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
         """Sends a message on the stream and returns the response.
 
         Raises:

@@ -11,19 +11,19 @@ from typing import Generic
 import grpc
 
 from tallystick.transport.direct_connection import raise_rpc_error
-from tallystick.transport.nodes import Answer, Node
+from tallystick.transport.nodes import Node, Response
 from tallystick.transport.transfer_watch import timeout_cause
 
 
-class ReadAttempts(Generic[Answer]):
+class ReadAttempts(Generic[Response]):
     """Waits for the first response to any of a read's attempts."""
 
     def __init__(self) -> None:
-        self._open: dict[asyncio.Task[Answer], Node] = {}
+        self._open: dict[asyncio.Task[Response], Node] = {}
 
     async def add(
-        self, node: Node, call: asyncio.Task[Answer], wait_s: float, max_s: float = 0.0
-    ) -> tuple[Answer, Node]:
+        self, node: Node, call: asyncio.Task[Response], wait_s: float, max_s: float = 0.0
+    ) -> tuple[Response, Node]:
         """Adds an attempt, and returns the first response with the node that sent it.
 
         While a large message is in transit, `wait_s` is extended up to `max_s`.
@@ -49,8 +49,8 @@ class ReadAttempts(Generic[Answer]):
         return call.result(), node
 
     async def wait(
-        self, wait_s: float, unless_failed: asyncio.Task[Answer] | None = None
-    ) -> tuple[Answer, Node] | None:
+        self, wait_s: float, unless_failed: asyncio.Task[Response] | None = None
+    ) -> tuple[Response, Node] | None:
         """Returns the first response and its node, or None after `wait_s`."""
         loop = asyncio.get_running_loop()
         until_s = loop.time() + wait_s

@@ -68,12 +68,12 @@ class Lookup(Protocol):
     """A function that confirms an envelope's outcome with other nodes."""
 
     async def __call__(
-        self, stored: Sendable, verdict: Verdict | None = None, source: str = "", /
+        self, signed: Sendable, verdict: Verdict | None = None, source: str = "", /
     ) -> Verdict | None:
         """Returns the confirmed outcome, or None if it is still undecided.
 
         Args:
-            stored: The envelope.
+            signed: The envelope.
             verdict: The outcome that one node reported, if any.
             source: That node's address.
         """
@@ -124,15 +124,15 @@ class PendingEnvelope(Generic[Outcome]):
     """The retry state of a submitted envelope that has no outcome yet.
 
     Attributes:
-        stored: The envelope. For a message, the first envelope's header with the bytes of all.
+        signed: The envelope. For a message, the first envelope's header with the bytes of all.
         future: Receives the outcome or the error.
-        give_up_at: The deadline, in event loop time.
-        doubt: Whether an earlier attempt may have committed it.
-        under_way: Whether an attempt is in flight.
+        deadline_at_s: The deadline, in event loop time.
+        is_in_doubt: Whether an earlier attempt may have committed it.
+        in_flight: Whether an attempt is in flight.
         refusal: The rejection code of the last response.
         cause: A description of the last problem.
         advice: A suggested fix, if known.
-        full_answers: The number of consecutive disk-full responses.
+        disk_full_count: The number of consecutive disk-full responses.
         is_at_id_limit: Whether the last rejection was for the limit on recent envelopes.
         suspected: An unconfirmed rejection code, pending an attempt on another node.
         is_single_node: Whether there is only one node, which is then trusted.
@@ -140,15 +140,15 @@ class PendingEnvelope(Generic[Outcome]):
         clock_jump: The nodes' reports, once one of them has said that its clock has jumped.
     """
 
-    stored: Sendable
+    signed: Sendable
     future: asyncio.Future[Outcome]
-    give_up_at: float
-    doubt: bool = False
-    under_way: bool = False
+    deadline_at_s: float
+    is_in_doubt: bool = False
+    in_flight: bool = False
     refusal: Code = Code.OK
     cause: str = ""
     advice: str = ""
-    full_answers: int = 0
+    disk_full_count: int = 0
     suspected: Code = Code.OK
     is_single_node: bool = False
     is_at_id_limit: bool = False
@@ -167,8 +167,8 @@ class PendingEnvelope(Generic[Outcome]):
         """Fails the envelope with a rejection that no second node has confirmed. The error is also
         an `OutcomeUnknown`.
         """
-        is_final = self.is_single_node and not self.doubt
-        self.fail(error if is_final else as_outcome_unknown(error, self.stored))
+        is_final = self.is_single_node and not self.is_in_doubt
+        self.fail(error if is_final else as_outcome_unknown(error, self.signed))
 
     def add_overload_cause(self, error: TallystickError) -> TallystickError:
         """If overload caused an envelope to expire, adds that cause to its `TooLate` error."""
@@ -178,7 +178,7 @@ class PendingEnvelope(Generic[Outcome]):
             error.advice = _ID_LIMIT_ADVICE if self.is_at_id_limit else error.advice
         return error
 
-    def mark_unconfirmed(self, error: Refused, step: "Step") -> None:
+    def mark_unconfirmed(self, error: Refused, attempt: "AttemptResult") -> None:
         """Records a node's rejection so that another node is tried, or fails the envelope if the
         same rejection was already seen.
         """
@@ -186,7 +186,7 @@ class PendingEnvelope(Generic[Outcome]):
             self.refuse(error)
         else:
             self.suspected = self.refusal = error.refusal
-            step.needs_second_node = True
+            attempt.needs_second_node = True
 
     def give_up(self, reason: str) -> None:
         """Stops retrying, and fails the envelope's future with the error that best describes what
@@ -194,33 +194,33 @@ class PendingEnvelope(Generic[Outcome]):
         """
         if self.future.done():
             return
-        stored = self.stored
+        signed = self.signed
         cause = f"{reason}; {self.cause}" if self.cause else reason
         if SLOW_LINK in cause:
             cause = f"{cause}; {_SLOW_WRITE}"
-        if self.doubt or self.under_way:
-            self.fail(outcome_unknown(stored, cause))
-        elif self.full_answers:
-            self.refuse(_storage_full(stored.envelope_id))
+        if self.is_in_doubt or self.in_flight:
+            self.fail(outcome_unknown(signed, cause))
+        elif self.disk_full_count:
+            self.refuse(_storage_full(signed.envelope_id))
         elif self.refusal is Code.OVERLOADED and self.is_at_id_limit:
-            envelope_id = stored.envelope_id
+            envelope_id = signed.envelope_id
             self.refuse(
                 Overloaded(self.refusal, envelope_id, message=_ID_LIMIT, advice=_ID_LIMIT_ADVICE)
             )
         elif self.clock_jump and self.clock_jump.left_ms:
-            self.refuse(node_clock_jumped(self.clock_jump.left_ms, stored.envelope_id))
+            self.refuse(node_clock_jumped(self.clock_jump.left_ms, signed.envelope_id))
         elif self.refusal:
-            self.refuse(refused(self.refusal, stored.envelope_id))
+            self.refuse(refused(self.refusal, signed.envelope_id))
         else:
             self.fail(connection_error(cause, self.advice))
 
 
 @dataclass(slots=True)
-class Step:
+class AttemptResult:
     """The result of one attempt to submit a batch, which determines how to retry.
 
     `node_failed` means to switch to another node. `retry_after_s` is the delay that the node
-    requested, and `answered_at_ns` is Unix time. `in_doubt` holds envelopes to look up on other
+    requested, and `responded_at_ns` is Unix time. `in_doubt` holds envelopes to look up on other
     nodes, each with this node's result or None. `needs_second_node` means to try another node with
     this batch only, because of a rejection that is not confirmed.
     """
@@ -230,7 +230,7 @@ class Step:
     leader: wire.LeaderHint | None = None
     retry_after_s: float = 0.0
     in_doubt: list[tuple[PendingEnvelope[Receipt], Verdict | None]] = field(default_factory=list)
-    answered_at_ns: int = 0
+    responded_at_ns: int = 0
     needs_second_node: bool = False
 
 
@@ -239,53 +239,53 @@ def apply_response(
     response: wire.SubmitResponse,
     now_ns: int | None = None,
     source: str = "",
-) -> Step:
+) -> AttemptResult:
     """Applies a Submit response to the envelopes of its batch, and returns whether and how to
     retry.
 
     Resolves envelopes with a final outcome. `now_ns` is the Unix time of arrival, by default now.
     `source` is the node's address, or empty if it is known only from another node's hint.
     """
-    step = Step(
+    attempt = AttemptResult(
         retry_after_s=response.retry_after_ms / 1000,
         leader=response.leader,
-        answered_at_ns=MACHINE.now_ns() if now_ns is None else now_ns,
+        responded_at_ns=MACHINE.now_ns() if now_ns is None else now_ns,
     )
     outcomes = response.outcomes
     if len(outcomes) % OUTCOME.size or not outcomes:
         return record_rpc_failure(batch, ConnectionFailed("A node's response is malformed."))
     if _succeed_fast_path(batch, response):
-        return step
+        return attempt
     rows = list(split_results(outcomes, response.results))
     if len(rows) == 1 and rows[0][0] in ELSEWHERE:
         rows *= len(batch)  # one code for the whole message
     if len(rows) != len(batch) and rows[-1][0] != Code.MALFORMED:
         # A node stops reading after MALFORMED, so the rest was not committed.
         return record_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
-    for waiting, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
+    for pending, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
         if code and code < FIRST_RESULT_CODE:
-            _handle_rejection(waiting, code, response, source, step)
+            _handle_rejection(pending, code, response, source, attempt)
             continue
         # A conflict that the leader finds at admission has no records in the log.
         is_unlogged = code == Code.ID_CONFLICT and not record_count
         if (
-            record_count != waiting.stored.record_count and not is_unlogged
+            record_count != pending.signed.record_count and not is_unlogged
         ) or result_bytes is None:
-            _handle_bad_response(waiting, step)
+            _handle_bad_response(pending, attempt)
             continue
         try:
             outcome = outcome_of(
-                waiting.stored.envelope_id, code, record_count, placed, result_bytes
+                pending.signed.envelope_id, code, record_count, placed, result_bytes
             )
         except ValueError:
-            waiting.doubt = True
-            waiting.refuse(ProtocolError(f"A node returned an unknown result code: {code}."))
+            pending.is_in_doubt = True
+            pending.refuse(ProtocolError(f"A node returned an unknown result code: {code}."))
             continue
         if is_done(outcome):
-            waiting.succeed(outcome)
+            pending.succeed(outcome)
         else:
-            step.in_doubt.append((waiting, outcome))
-    return step
+            attempt.in_doubt.append((pending, outcome))
+    return attempt
 
 
 def _succeed_fast_path(
@@ -297,13 +297,13 @@ def _succeed_fast_path(
     outcomes = response.outcomes
     if response.results or len(outcomes) != OUTCOME.size * len(batch):
         return False
-    for waiting, row in zip(batch, OUTCOME.iter_unpack(outcomes), strict=True):
+    for pending, row in zip(batch, OUTCOME.iter_unpack(outcomes), strict=True):
         code, _, record_count, sequence, timestamp_ns = row
-        stored, future = waiting.stored, waiting.future
-        if code or record_count != stored.record_count:
+        signed, future = pending.signed, pending.future
+        if code or record_count != signed.record_count:
             return False
         if not future.done():
-            future.set_result(Receipt(stored.envelope_id, sequence, timestamp_ns, record_count))
+            future.set_result(Receipt(signed.envelope_id, sequence, timestamp_ns, record_count))
     return True
 
 
@@ -324,15 +324,17 @@ def comparison_key(verdict: Verdict | None) -> Hashable:
     return verdict.refusal if isinstance(verdict, Refused) else None
 
 
-def record_rpc_failure(batch: Iterable[PendingEnvelope[Outcome]], error: TallystickError) -> Step:
+def record_rpc_failure(
+    batch: Iterable[PendingEnvelope[Outcome]], error: TallystickError
+) -> AttemptResult:
     """Records a failed call on each envelope of a batch, and marks the node as failed."""
-    for waiting in batch:
-        if isinstance(error, AccessDenied | ProtocolError) and not waiting.doubt:
-            waiting.refuse(error)
+    for pending in batch:
+        if isinstance(error, AccessDenied | ProtocolError) and not pending.is_in_doubt:
+            pending.refuse(error)
         else:
-            waiting.doubt, waiting.under_way = waiting.doubt or waiting.under_way, False
-            waiting.cause, waiting.advice = error.details, error.advice
-    return Step(node_failed=True)
+            pending.is_in_doubt, pending.in_flight = pending.is_in_doubt or pending.in_flight, False
+            pending.cause, pending.advice = error.details, error.advice
+    return AttemptResult(node_failed=True)
 
 
 def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
@@ -365,101 +367,103 @@ def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
 
 
 def _record_clock_jump(
-    waiting: PendingEnvelope[Receipt], response: wire.SubmitResponse, source: str, now_ns: int
+    pending: PendingEnvelope[Receipt], response: wire.SubmitResponse, source: str, now_ns: int
 ) -> JumpReports | None:
     """Returns all reports for an envelope if this response reports a jump of the node's clock."""
     left_ms = response.clock_jump_left_ms
-    if left_ms or waiting.clock_jump:
-        waiting.clock_jump = waiting.clock_jump or JumpReports()
-        waiting.clock_jump.add(source, left_ms, waiting.stored.valid_until_ns - now_ns)
-    return waiting.clock_jump if left_ms else None
+    if left_ms or pending.clock_jump:
+        pending.clock_jump = pending.clock_jump or JumpReports()
+        pending.clock_jump.add(source, left_ms, pending.signed.valid_until_ns - now_ns)
+    return pending.clock_jump if left_ms else None
 
 
 def _handle_clock_jump(
-    waiting: PendingEnvelope[Receipt], jump: JumpReports, source: str, step: Step
+    pending: PendingEnvelope[Receipt], jump: JumpReports, source: str, attempt: AttemptResult
 ) -> None:
-    error = node_clock_jumped(jump.left_ms, waiting.stored.envelope_id)
-    waiting.refusal, waiting.cause = error.refusal, error.details
-    if waiting.doubt:
-        step.in_doubt.append((waiting, None))
+    error = node_clock_jumped(jump.left_ms, pending.signed.envelope_id)
+    pending.refusal, pending.cause = error.refusal, error.details
+    if pending.is_in_doubt:
+        attempt.in_doubt.append((pending, None))
     elif source not in jump.outlasting:
-        step.needs_second_node = True  # so that a lying node cannot keep the envelope waiting
-    elif jump.is_confirmed and places_only_holds(waiting.stored.envelope[ENVELOPE_PREFIX_BYTES:]):
-        unknown = as_outcome_unknown(error, waiting.stored)
+        attempt.needs_second_node = True  # so that a lying node cannot keep the envelope waiting
+    elif jump.is_confirmed and places_only_holds(pending.signed.envelope[ENVELOPE_PREFIX_BYTES:]):
+        unknown = as_outcome_unknown(error, pending.signed)
         unknown.retryable, unknown.advice = True, error.advice
-        waiting.fail(unknown)
+        pending.fail(unknown)
     else:
-        waiting.mark_unconfirmed(error, step)
+        pending.mark_unconfirmed(error, attempt)
 
 
 def _handle_rejection(
-    waiting: PendingEnvelope[Receipt],
+    pending: PendingEnvelope[Receipt],
     number: int,
     response: wire.SubmitResponse,
     source: str,
-    step: Step,
+    attempt: AttemptResult,
 ) -> None:
     """Handles an envelope that a node rejected without adding it to the log."""
     try:
         code = Code(number)
     except ValueError:
-        waiting.refuse(ProtocolError(f"A node returned an unknown rejection code: {number}."))
+        pending.refuse(ProtocolError(f"A node returned an unknown rejection code: {number}."))
         return
     storage_full = response.storage_full
-    waiting.full_answers = waiting.full_answers + 1 if storage_full else 0
-    jump = _record_clock_jump(waiting, response, source, step.answered_at_ns)
+    pending.disk_full_count = pending.disk_full_count + 1 if storage_full else 0
+    jump = _record_clock_jump(pending, response, source, attempt.responded_at_ns)
     if jump and code == Code.ID_IN_FUTURE:
         jump.left_ms = response.clock_jump_left_ms
-        _handle_clock_jump(waiting, jump, source, step)
-    elif storage_full and waiting.doubt:
-        waiting.refusal = code
-        waiting.cause = FULL
-        step.in_doubt.append((waiting, None))
-    elif waiting.full_answers >= MAX_FULL_ANSWERS:
-        waiting.refuse(_storage_full(waiting.stored.envelope_id))
+        _handle_clock_jump(pending, jump, source, attempt)
+    elif storage_full and pending.is_in_doubt:
+        pending.refusal = code
+        pending.cause = FULL
+        attempt.in_doubt.append((pending, None))
+    elif pending.disk_full_count >= MAX_FULL_ANSWERS:
+        pending.refuse(_storage_full(pending.signed.envelope_id))
     elif code in ELSEWHERE:
-        waiting.refusal = code
+        pending.refusal = code
         # Every other cause of OVERLOADED comes with a delay.
-        waiting.is_at_id_limit = code == Code.OVERLOADED and not step.retry_after_s
-        waiting.cause = _ID_LIMIT if waiting.is_at_id_limit else code.meaning
+        pending.is_at_id_limit = code == Code.OVERLOADED and not attempt.retry_after_s
+        pending.cause = _ID_LIMIT if pending.is_at_id_limit else code.meaning
         if code == Code.UNAVAILABLE:
-            waiting.doubt = True
-            step.node_failed = True
+            pending.is_in_doubt = True
+            attempt.node_failed = True
         elif code == Code.NOT_LEADER:
-            step.not_leader = True
-        elif code == Code.OVERLOADED and not (waiting.doubt or storage_full):
-            _fail_if_retry_too_late(waiting, step)
+            attempt.not_leader = True
+        elif code == Code.OVERLOADED and not (pending.is_in_doubt or storage_full):
+            _fail_if_retry_too_late(pending, attempt)
     else:
-        _handle_final_rejection(waiting, code, step)
+        _handle_final_rejection(pending, code, attempt)
 
 
-def _handle_final_rejection(waiting: PendingEnvelope[Receipt], code: Code, step: Step) -> None:
+def _handle_final_rejection(
+    pending: PendingEnvelope[Receipt], code: Code, attempt: AttemptResult
+) -> None:
     """Handles a rejection that a retry would not fix, confirming it with a second node if
     necessary.
     """
-    error = refused(code, waiting.stored.envelope_id)
-    if waiting.doubt and code in STATE_DEPENDENT_CODES:
-        waiting.refusal = code
-        waiting.cause = code.meaning
-        step.in_doubt.append((waiting, None))
+    error = refused(code, pending.signed.envelope_id)
+    if pending.is_in_doubt and code in STATE_DEPENDENT_CODES:
+        pending.refusal = code
+        pending.cause = code.meaning
+        attempt.in_doubt.append((pending, None))
     elif code == Code.TOO_LATE:
-        step.in_doubt.append((waiting, error))
-    elif code not in STATE_DEPENDENT_CODES and is_broken(waiting.stored.envelope):
-        waiting.fail(error)
+        attempt.in_doubt.append((pending, error))
+    elif code not in STATE_DEPENDENT_CODES and is_broken(pending.signed.envelope):
+        pending.fail(error)
     else:
-        waiting.mark_unconfirmed(error, step)
+        pending.mark_unconfirmed(error, attempt)
 
 
-def _fail_if_retry_too_late(waiting: PendingEnvelope[Receipt], step: Step) -> None:
+def _fail_if_retry_too_late(pending: PendingEnvelope[Receipt], attempt: AttemptResult) -> None:
     """Stops retrying early if the delay that a node asks for would end after the deadline."""
-    wait_s = step.retry_after_s
+    wait_s = attempt.retry_after_s
     loop_s = asyncio.get_running_loop().time()
-    if wait_s < _LONG_WAIT_S or loop_s + wait_s < waiting.give_up_at:
+    if wait_s < _LONG_WAIT_S or loop_s + wait_s < pending.deadline_at_s:
         return
-    moment = datetime.fromtimestamp(step.answered_at_ns // NS_PER_S + wait_s, UTC)
+    moment = datetime.fromtimestamp(attempt.responded_at_ns // NS_PER_S + wait_s, UTC)
     error = Overloaded(
         Code.OVERLOADED,
-        waiting.stored.envelope_id,
+        pending.signed.envelope_id,
         message=(
             "The signer's principal has used up its daily log quota, which resets at "
             f"{moment:%Y-%m-%d %H:%M} UTC."
@@ -467,8 +471,8 @@ def _fail_if_retry_too_late(waiting: PendingEnvelope[Receipt], step: Step) -> No
         advice="Send a new envelope after that, or ask the node operators for a higher quota.",
     )
     error.retry_after_s = wait_s
-    waiting.mark_unconfirmed(error, step)
-    step.retry_after_s = 0.0
+    pending.mark_unconfirmed(error, attempt)
+    attempt.retry_after_s = 0.0
 
 
 def _storage_full(envelope_id: bytes) -> StorageFull:
@@ -482,7 +486,7 @@ def _storage_full(envelope_id: bytes) -> StorageFull:
     return error
 
 
-def _handle_bad_response(waiting: PendingEnvelope[Receipt], step: Step) -> None:
-    waiting.doubt = True
-    waiting.cause = "a node's response does not match the request"
-    step.node_failed = True
+def _handle_bad_response(pending: PendingEnvelope[Receipt], attempt: AttemptResult) -> None:
+    pending.is_in_doubt = True
+    pending.cause = "a node's response does not match the request"
+    attempt.node_failed = True

@@ -20,14 +20,14 @@ from tallystick import limits
 from tallystick.building.envelopes import Sendable
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
-from tallystick.transport.deadline_timer import DeadlineTimer as Alarm
+from tallystick.transport.deadline_timer import DeadlineTimer
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node, NotConnected
 from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import (
+    AttemptResult,
     Outcome,
     PendingEnvelope,
-    Step,
     record_rpc_failure,
     rpc_error,
 )
@@ -38,14 +38,14 @@ from tallystick_ledger.ids import NS_PER_S
 class Delivery(ABC, Generic[Outcome]):
     """Sends envelopes to the leader, retrying until each has an outcome or times out."""
 
-    def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
+    def __init__(self, pool: NodePool, environment: Environment, attempt_timeout_s: float) -> None:
         """Sets up delivery without starting a task. Another node is tried after `attempt_timeout_s`
         without a response.
         """
         self._pool = pool
-        self._environment = surroundings
+        self._environment = environment
         self._attempt_timeout_s = attempt_timeout_s
-        self._alarm = Alarm(self._expire_overdue)
+        self._deadline_timer = DeadlineTimer(self._expire_overdue)
         self._lookup_slots = asyncio.Semaphore(limits.ENVELOPES_JUDGED_AT_ONCE)
 
     def give_up_at(self, stored: Sendable, deadline_s: float | None = None) -> float:
@@ -60,7 +60,7 @@ class Delivery(ABC, Generic[Outcome]):
         """Returns all envelopes that are still waiting for an outcome."""
 
     @abstractmethod
-    async def _attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> Step:
+    async def _attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> AttemptResult:
         """Makes one attempt to send a batch to one node, and returns whether and how to retry."""
 
     def _expire_overdue(self, now_s: float) -> float:
@@ -68,11 +68,11 @@ class Delivery(ABC, Generic[Outcome]):
         reason = "the deadline passed"
         if self._pool.has_slow_transfer:
             reason = f"{reason} ({SLOW_LINK})"
-        for waiting in self._open():
-            if waiting.give_up_at <= now_s:
-                waiting.give_up(reason)
-            elif not waiting.future.done():
-                earliest_s = min(earliest_s, waiting.give_up_at)
+        for pending in self._open():
+            if pending.deadline_at_s <= now_s:
+                pending.give_up(reason)
+            elif not pending.future.done():
+                earliest_s = min(earliest_s, pending.deadline_at_s)
         return earliest_s
 
     async def _deliver(self, batch: list[PendingEnvelope[Outcome]], backoff: Backoff) -> None:
@@ -80,16 +80,16 @@ class Delivery(ABC, Generic[Outcome]):
         try:
             await self._retry_loop(batch, backoff)
         except asyncio.CancelledError:
-            for waiting in batch:
-                waiting.give_up("the client was closed")
+            for pending in batch:
+                pending.give_up("the client was closed")
             raise
         except ConfigurationError as error:  # gRPC cannot run in this process
-            for waiting in batch:
-                waiting.fail(error)
+            for pending in batch:
+                pending.fail(error)
         except BaseException as error:
             # Nothing awaits this task, so after a bug the callers would hang forever.
-            for waiting in batch:
-                waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
+            for pending in batch:
+                pending.give_up(f"{type(error).__name__} in the SDK: {error}")
             raise
 
     async def _retry_loop(self, batch: list[PendingEnvelope[Outcome]], backoff: Backoff) -> None:
@@ -97,28 +97,28 @@ class Delivery(ABC, Generic[Outcome]):
         while drop_finished(batch):
             node = self._pool.target
             was_hinted = self._pool.is_target_hinted
-            step = await self._try_attempt(node, batch)
-            is_leaving = step.node_failed or step.not_leader
-            if step.needs_second_node and not is_leaving and drop_finished(batch):
-                node, step = await self._try_second_node(node, batch, step)
+            attempt = await self._try_attempt(node, batch)
+            is_leaving = attempt.node_failed or attempt.not_leader
+            if attempt.needs_second_node and not is_leaving and drop_finished(batch):
+                node, attempt = await self._try_second_node(node, batch, attempt)
             if not drop_finished(batch):
                 return
             redirected = False
-            if step.not_leader:
-                redirected = self._pool.follow_leader_hint(node, step.leader)
-            elif step.node_failed:
+            if attempt.not_leader:
+                redirected = self._pool.follow_leader_hint(node, attempt.leader)
+            elif attempt.node_failed:
                 self._pool.on_failure(node)
             hints_in_a_row = hints_in_a_row + 1 if redirected else 0
             if redirected and not hints_in_a_row % (limits.MAX_HINTS_IN_A_ROW + 1):
                 self._pool.on_failure(self._pool.target)  # the hints may form a cycle
-            if was_hinted and step.node_failed and node.is_connecting:
+            if was_hinted and attempt.node_failed and node.is_connecting:
                 continue  # the wait for the connection has replaced the backoff
             if not redirected or hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:
-                await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
+                await asyncio.sleep(backoff.next_delay_s(attempt.retry_after_s))
 
     async def _try_second_node(
-        self, first: Node, batch: list[PendingEnvelope[Outcome]], rejection: Step
-    ) -> tuple[Node, Step]:
+        self, first: Node, batch: list[PendingEnvelope[Outcome]], rejection: AttemptResult
+    ) -> tuple[Node, AttemptResult]:
         """Sends a batch that `first` has rejected to the next node that responds.
 
         Other batches keep going to `first`, unless that node leads or names another known leader.
@@ -126,32 +126,38 @@ class Delivery(ABC, Generic[Outcome]):
         other_witnesses = set(self._pool.witnesses) - {first.address}
         for address in self._pool.addresses_after(first.address):
             node = self._pool.node(address)
-            step = await self._try_attempt(node, batch)
-            if not drop_finished(batch) and not step.answered_at_ns:  # nothing was sent
+            attempt = await self._try_attempt(node, batch)
+            if not drop_finished(batch) and not attempt.responded_at_ns:  # nothing was sent
                 break
-            if step.node_failed or (step.not_leader and step.leader is None):
+            if attempt.node_failed or (attempt.not_leader and attempt.leader is None):
                 continue
-            if step.not_leader and step.leader and step.leader.address not in other_witnesses:
+            if (
+                attempt.not_leader
+                and attempt.leader
+                and attempt.leader.address not in other_witnesses
+            ):
                 break
             self._pool.switch(first, node)
-            return node, step
+            return node, attempt
         return first, rejection
 
-    async def _try_attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> Step:
-        """Makes one attempt, converting connection errors to a `Step`."""
+    async def _try_attempt(
+        self, node: Node, batch: list[PendingEnvelope[Outcome]]
+    ) -> AttemptResult:
+        """Makes one attempt, converting connection errors to a `AttemptResult`."""
         try:
             await self._pool.connect(node, min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
             # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
-            return await self._attempt(node, batch) if drop_finished(batch) else Step()
+            return await self._attempt(node, batch) if drop_finished(batch) else AttemptResult()
         except NotConnected as error:
-            for waiting in batch:
-                waiting.cause, waiting.advice = str(error), error.advice
-            return Step(node_failed=True)
+            for pending in batch:
+                pending.cause, pending.advice = str(error), error.advice
+            return AttemptResult(node_failed=True)
         except grpc.aio.AioRpcError as error:
             return record_rpc_failure(batch, rpc_error(error, node.address))
 
 
 def drop_finished(batch: list[PendingEnvelope[Outcome]]) -> bool:
     """Removes finished envelopes from the batch, and returns whether any remain."""
-    batch[:] = [waiting for waiting in batch if not waiting.future.done()]
+    batch[:] = [pending for pending in batch if not pending.future.done()]
     return bool(batch)

@@ -28,9 +28,9 @@ from tallystick.transport.nodes import Node
 from tallystick.transport.retry import Backoff
 from tallystick.transport.send_window import SendWindow
 from tallystick.transport.submit_outcomes import (
+    AttemptResult,
     Lookup,
     PendingEnvelope,
-    Step,
     Verdict,
     apply_response,
     connection_error,
@@ -50,22 +50,22 @@ class Submitter(Delivery[Receipt]):
         self,
         pool: NodePool,
         lookup: Lookup,
-        surroundings: Environment,
+        environment: Environment,
         attempt_timeout_s: float,
     ) -> None:
         """Creates an empty queue. After `attempt_timeout_s` of silence, another node is tried."""
-        super().__init__(pool, surroundings, attempt_timeout_s)
+        super().__init__(pool, environment, attempt_timeout_s)
         self._lookup = lookup
         self._queue: deque[PendingEnvelope[Receipt]] = deque()
         self._queued_bytes = 0
         self._signing = EarlySigning()
-        self._room = asyncio.Event()
-        self._room.set()
+        self._has_room = asyncio.Event()
+        self._has_room.set()
         self._deliveries: dict[asyncio.Future[Any], list[PendingEnvelope[Receipt]]] = {}
         self._window = SendWindow(limits.MESSAGES_IN_FLIGHT)
         self._resending = asyncio.Lock()
         self._sent_s = 0.0  # when the latest delivery started, in event loop time
-        self._pump_is_due = False
+        self._is_flush_scheduled = False
         self._closed = False
 
     @property
@@ -81,11 +81,11 @@ class Submitter(Delivery[Receipt]):
     def window(self) -> SendWindow:
         return self._window
 
-    async def submit(self, stored: Sendable, deadline_s: float | None = None) -> Receipt:
+    async def submit(self, signed: Sendable, deadline_s: float | None = None) -> Receipt:
         """Submits an envelope and returns its receipt.
 
         Args:
-            stored: The envelope, which is batched with this client's other envelopes.
+            signed: The envelope, which is batched with this client's other envelopes.
             deadline_s: Timeout in seconds. Defaults to `valid_until` plus a margin.
 
         Raises:
@@ -94,70 +94,70 @@ class Submitter(Delivery[Receipt]):
             ConnectionFailed: No node was reachable before the deadline.
             AccessDenied, ProtocolError: A node rejected the request itself.
         """
-        return await self.begin(stored, deadline_s)
+        return await self.begin(signed, deadline_s)
 
-    def begin(self, stored: Sendable, deadline_s: float | None) -> Awaitable[Receipt]:
+    def begin(self, signed: Sendable, deadline_s: float | None) -> Awaitable[Receipt]:
         """Starts submitting an envelope like `submit`, without the overhead of a coroutine. The
         caller must await the result immediately.
         """
-        give_up_at = self.give_up_at(stored, deadline_s)
+        deadline_at_s = self.give_up_at(signed, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
-            return self._enqueue_later(stored, give_up_at)
-        return self.enqueue(stored, give_up_at)
+            return self._enqueue_later(signed, deadline_at_s)
+        return self.enqueue(signed, deadline_at_s)
 
     def enqueue(
         self,
-        stored: Sendable,
-        give_up_at: float,
+        signed: Sendable,
+        deadline_at_s: float,
         on_unconfirmed: Callable[[Receipt], None] | None = None,
     ) -> asyncio.Future[Receipt]:
         """Queues an envelope even if the queue is full. See `PendingEnvelope` for the arguments."""
         future: asyncio.Future[Receipt] = asyncio.Future()
-        waiting = PendingEnvelope(
-            stored, future, give_up_at, is_single_node=self._pool.is_single_node
+        pending = PendingEnvelope(
+            signed, future, deadline_at_s, is_single_node=self._pool.is_single_node
         )
-        waiting.on_unconfirmed = on_unconfirmed
+        pending.on_unconfirmed = on_unconfirmed
         if self._closed:
-            waiting.fail(connection_error("the client is closed"))
-            return waiting.future
-        self._queue.append(waiting)
-        self._signing.add(stored)
-        self._queued_bytes += stored.size_bytes
+            pending.fail(connection_error("the client is closed"))
+            return pending.future
+        self._queue.append(pending)
+        self._signing.add(signed)
+        self._queued_bytes += signed.size_bytes
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
-            self._room.clear()
-        self._alarm.schedule(give_up_at)
-        self._schedule_pump()
+            self._has_room.clear()
+        self._deadline_timer.schedule(deadline_at_s)
+        self._schedule_flush()
         return future
 
     async def wait_for_room(self) -> None:
         """Waits until the queue has room. Call it before each `enqueue` in a loop."""
-        await self._room.wait()
+        await self._has_room.wait()
 
     async def close(self) -> None:
         """Stops delivery. Envelopes that are in flight raise `OutcomeUnknown`."""
         self._closed = True
         self._signing = EarlySigning()  # stops the previous signing thread
-        while self._queue:  # first, or a scheduled pump would still send them
+        while self._queue:  # first, or a scheduled flush would still send them
             self._queue.popleft().fail(connection_error("the client was closed"))
-        self._room.set()  # callers that wait for room now fail as well
+        self._has_room.set()  # callers that wait for room now fail as well
         unanswered = list(self._open())
         for task in list(self._deliveries):
             task.cancel()
         await asyncio.gather(*self._deliveries, return_exceptions=True)
-        for waiting in unanswered:  # a task cancelled before it starts cannot notify its callers
-            if not waiting.future.done():
-                waiting.give_up("the client was closed")
-        self._alarm.cancel()
+        for pending in unanswered:  # a task cancelled before it starts cannot notify its callers
+            if not pending.future.done():
+                pending.give_up("the client was closed")
+        self._deadline_timer.cancel()
 
-    async def _enqueue_later(self, stored: Sendable, give_up_at: float) -> Receipt:
+    async def _enqueue_later(self, signed: Sendable, deadline_at_s: float) -> Receipt:
         try:
-            async with asyncio.timeout_at(give_up_at):
-                await self._room.wait()
+            async with asyncio.timeout_at(deadline_at_s):
+                await self._has_room.wait()
         except TimeoutError:
             raise connection_error(
                 "the client's send queue stayed full until the deadline"
             ) from None
-        return await self.enqueue(stored, give_up_at)
+        return await self.enqueue(signed, deadline_at_s)
 
     def _open(self) -> Iterable[PendingEnvelope[Receipt]]:
         return chain(self._queue, *self._deliveries.values())
@@ -169,7 +169,7 @@ class Submitter(Delivery[Receipt]):
     def _park(self, batch: list[PendingEnvelope[Receipt]]) -> None:
         """Takes the current task's delivery out of the window."""
         self._window.park(asyncio.current_task(), _size_bytes(batch))
-        self._schedule_pump()
+        self._schedule_flush()
 
     def _is_overloaded(self, batch: list[PendingEnvelope[Receipt]]) -> bool:
         """Whether a batch is small and backs off after OVERLOADED.
@@ -178,25 +178,25 @@ class Submitter(Delivery[Receipt]):
         """
         return (
             self._window.parked_count < limits.MAX_PARKED_MESSAGES
-            and all(each.refusal is Code.OVERLOADED and not each.full_answers for each in batch)
+            and all(each.refusal is Code.OVERLOADED and not each.disk_full_count for each in batch)
             and _size_bytes(batch) <= limits.MAX_PARKED_BYTES
         )
 
-    def _schedule_pump(self) -> None:
-        if self._pump_is_due or not self._queue:
+    def _schedule_flush(self) -> None:
+        if self._is_flush_scheduled or not self._queue:
             return
         if self._is_window_full:
             return
         loop = self._queue[0].future.get_loop()  # the loop may not be running
         wait_s = self._sent_s + self._window.interval_s - loop.time()
         if wait_s > 0:
-            loop.call_later(wait_s, self._dispatch_batch)
+            loop.call_later(wait_s, self._flush)
         else:  # after this iteration's callbacks, so that callers woken together share a message
-            loop.call_soon(self._dispatch_batch)
-        self._pump_is_due = True
+            loop.call_soon(self._flush)
+        self._is_flush_scheduled = True
 
-    def _dispatch_batch(self) -> None:
-        self._pump_is_due = False
+    def _flush(self) -> None:
+        self._is_flush_scheduled = False
         if self._is_window_full:
             return
         batch = self._next_batch()
@@ -207,11 +207,11 @@ class Submitter(Delivery[Receipt]):
                 self._start(batch)
         except BaseException as error:
             # Nothing awaits this callback, so after a bug the callers would hang forever.
-            for waiting in batch:
-                waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
+            for pending in batch:
+                pending.give_up(f"{type(error).__name__} in the SDK: {error}")
             raise
         finally:
-            self._schedule_pump()
+            self._schedule_flush()
 
     def _start(self, batch: list[PendingEnvelope[Receipt]]) -> None:
         # a direct connection can be closed outside a running loop
@@ -229,51 +229,51 @@ class Submitter(Delivery[Receipt]):
         self._deliveries.pop(delivery, None)
         self._window.remove(delivery)
         if not self._closed:
-            self._schedule_pump()
+            self._schedule_flush()
 
     def _next_batch(self) -> list[PendingEnvelope[Receipt]]:
         batch: list[PendingEnvelope[Receipt]] = []
         size = 0
         queue, max_bytes = self._queue, self._window.next_message_bytes(self._queued_bytes)
         while queue:
-            length = queue[0].stored.size_bytes
+            length = queue[0].signed.size_bytes
             if size + length > max_bytes and size:
                 break
-            waiting = queue.popleft()
+            pending = queue.popleft()
             self._queued_bytes -= length
-            if not waiting.future.done():  # otherwise the caller was cancelled before it was sent
-                batch.append(waiting)
+            if not pending.future.done():  # otherwise the caller was cancelled before it was sent
+                batch.append(pending)
                 size += length
         if self._queued_bytes < limits.MAX_QUEUED_BYTES:
-            self._room.set()
+            self._has_room.set()
         return batch
 
-    async def _attempt(self, node: Node, batch: list[PendingEnvelope[Receipt]]) -> Step:
-        if batch[0].doubt and _size_bytes(batch) > limits.LARGE_MESSAGE_BYTES:
+    async def _attempt(self, node: Node, batch: list[PendingEnvelope[Receipt]]) -> AttemptResult:
+        if batch[0].is_in_doubt and _size_bytes(batch) > limits.LARGE_MESSAGE_BYTES:
             # If the link has become too slow for these messages together, each may still pass.
             target = self._pool.target
             async with self._resending:
                 if self._pool.target is not target or not drop_finished(batch):
-                    return Step()
+                    return AttemptResult()
                 response = await self._exchange(node, batch)
         else:
             response = await self._exchange(node, batch)
         witness = node.address if node.address in self._pool.witnesses else ""
-        step = apply_response(batch, response, self._environment.now_ns(), witness)
+        attempt = apply_response(batch, response, self._environment.now_ns(), witness)
         if not drop_finished(batch):
-            return step
-        in_doubt = {waiting for waiting, _ in step.in_doubt}
-        for waiting in batch:
-            waiting.under_way = waiting in in_doubt
+            return attempt
+        in_doubt = {pending for pending, _ in attempt.in_doubt}
+        for pending in batch:
+            pending.in_flight = pending in in_doubt
         if in_doubt.issuperset(batch):
-            await self._confirm_all(batch, step, node.address)
-            return step
+            await self._confirm_all(batch, attempt, node.address)
+            return attempt
         if in_doubt:
-            self._confirm_separately(step, node.address)
-            batch[:] = [waiting for waiting in batch if waiting not in in_doubt]
-        if step.needs_second_node or self._is_overloaded(batch):
+            self._confirm_separately(attempt, node.address)
+            batch[:] = [pending for pending in batch if pending not in in_doubt]
+        if attempt.needs_second_node or self._is_overloaded(batch):
             self._park(batch)
-        return step
+        return attempt
 
     async def _exchange(
         self, node: Node, batch: list[PendingEnvelope[Receipt]]
@@ -288,59 +288,63 @@ class Submitter(Delivery[Receipt]):
         self._window.on_response(response, departure)
         return response
 
-    def _confirm_separately(self, step: Step, source: str) -> None:
+    def _confirm_separately(self, attempt: AttemptResult, source: str) -> None:
         """Gives the envelopes in doubt their own delivery, so that the others can be retried."""
-        batch = [waiting for waiting, _ in step.in_doubt]
+        batch = [pending for pending, _ in attempt.in_doubt]
 
         async def deliver() -> None:
-            await self._confirm_all(batch, Step(in_doubt=step.in_doubt), source)
+            await self._confirm_all(batch, AttemptResult(in_doubt=attempt.in_doubt), source)
             await self._deliver(batch, Backoff(self._environment.jitter))
 
         def give_up(_: object) -> None:
-            for waiting in batch:
-                waiting.give_up("its confirmation was interrupted")
+            for pending in batch:
+                pending.give_up("its confirmation was interrupted")
 
         task = asyncio.create_task(deliver())
         task.add_done_callback(give_up)
         self._track(task, batch)
 
     async def _confirm_all(
-        self, batch: list[PendingEnvelope[Receipt]], step: Step, source: str
+        self, batch: list[PendingEnvelope[Receipt]], attempt: AttemptResult, source: str
     ) -> None:
         self._park(batch)
         await asyncio.gather(
-            *(self._confirm_outcome(*each, source, step) for each in step.in_doubt)
+            *(self._confirm_outcome(*each, source, attempt) for each in attempt.in_doubt)
         )
 
     async def _confirm_outcome(
-        self, waiting: PendingEnvelope[Receipt], verdict: Verdict | None, source: str, step: Step
+        self,
+        pending: PendingEnvelope[Receipt],
+        verdict: Verdict | None,
+        source: str,
+        attempt: AttemptResult,
     ) -> None:
         """Queries other nodes to determine the outcome of an envelope that is in doubt."""
-        if waiting.on_unconfirmed is not None and isinstance(verdict, Receipt):
-            waiting.on_unconfirmed(verdict)
+        if pending.on_unconfirmed is not None and isinstance(verdict, Receipt):
+            pending.on_unconfirmed(verdict)
         async with self._lookup_slots:
-            if waiting.future.done():
+            if pending.future.done():
                 return
-            found = await self._lookup(waiting.stored, verdict, source)
-        waiting.under_way = False
+            found = await self._lookup(pending.signed, verdict, source)
+        pending.in_flight = False
         if isinstance(found, Receipt):
-            waiting.succeed(found)
+            pending.succeed(found)
         elif found is not None:
-            waiting.fail(waiting.add_overload_cause(found))
+            pending.fail(pending.add_overload_cause(found))
         elif verdict is not None:
-            waiting.doubt = step.needs_second_node = True
-            waiting.cause = f"{source} rejected it, and no other node confirmed that"
+            pending.is_in_doubt = attempt.needs_second_node = True
+            pending.cause = f"{source} rejected it, and no other node confirmed that"
 
 
 def _size_bytes(batch: list[PendingEnvelope[Receipt]]) -> int:
-    return sum(waiting.stored.size_bytes for waiting in batch)
+    return sum(pending.signed.size_bytes for pending in batch)
 
 
 def _send(batch: list[PendingEnvelope[Receipt]]) -> bytes:
     """Marks a batch's envelopes as in flight and returns them as one message."""
-    for waiting in batch:
-        waiting.under_way = True
-    return b"".join([waiting.stored.envelope for waiting in batch])
+    for pending in batch:
+        pending.in_flight = True
+    return b"".join([pending.signed.envelope for pending in batch])
 
 
 def _signing_error(cause: Exception) -> TallystickError:
@@ -356,10 +360,10 @@ def _signing_error(cause: Exception) -> TallystickError:
 def _sign_batch(batch: list[PendingEnvelope[Receipt]]) -> list[PendingEnvelope[Receipt]]:
     """Signs a batch and returns it, failing and dropping the envelopes that cannot be signed."""
     try:
-        sign([waiting.stored for waiting in batch])
+        sign([pending.signed for pending in batch])
     except Exception as error:  # noqa: BLE001 - an external signer can raise anything
         if len(batch) > 1:
-            return [waiting for waiting in batch if _sign_batch([waiting])]
+            return [pending for pending in batch if _sign_batch([pending])]
         batch[0].fail(_signing_error(error))
         return []
     return batch

@@ -18,13 +18,13 @@ from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
 _ADVICE = "Before you pay again, call resolve() with this error."
 
 
-def outcome_unknown(stored: Sendable, cause: str = "") -> OutcomeUnknown:
+def outcome_unknown(signed: Sendable, cause: str = "") -> OutcomeUnknown:
     """Returns the error for an envelope, or a stream's message, that may have been committed."""
     error = OutcomeUnknown(
-        stored.envelope, stored.envelope_id, stored.principal, stored.valid_until_ns, cause
+        signed.envelope, signed.envelope_id, signed.principal, signed.valid_until_ns, cause
     )
     with suppress(InvalidArgument):  # a stream's message may be malformed
-        envelopes = list(split(stored.envelope))
+        envelopes = list(split(signed.envelope))
         error.retryable = all(can_repeat(each[ENVELOPE_PREFIX_BYTES:]) for each in envelopes)
         if len(envelopes) > 1:  # the first envelope must not stand for the others
             error.envelope_id = EnvelopeId(b"")
@@ -32,12 +32,12 @@ def outcome_unknown(stored: Sendable, cause: str = "") -> OutcomeUnknown:
     return error
 
 
-def as_outcome_unknown(error: TallystickError, stored: Sendable) -> TallystickError:
+def as_outcome_unknown(error: TallystickError, signed: Sendable) -> TallystickError:
     """Returns a copy of `error` that is also an `OutcomeUnknown`."""
     if isinstance(error, OutcomeUnknown):
         return error
     both = _new_empty_error(type(error), *error.args)
-    unknown = outcome_unknown(stored)
+    unknown = outcome_unknown(signed)
     vars(both).update(vars(unknown) | vars(error))
     both.retryable = error.retryable and unknown.retryable
     both.advice = f"{error.advice} {_ADVICE}".strip()

@@ -14,7 +14,7 @@ from typing import Final
 
 from grpc import aio
 
-from tallystick.transport.direct_connection import open_link
+from tallystick.transport.direct_connection import open_direct_connection
 from tallystick_loadtests.connection import TargetCluster, submit_stream
 from tallystick_loadtests.drivers.grpc_connection import GrpcConnection
 from tallystick_loadtests.errors import InvalidRunError
@@ -60,7 +60,7 @@ class ClientsDriver:
 
         async def connect() -> Send:
             if port is not None:
-                direct = await open_link(leader, port, ca_pem, "")
+                direct = await open_direct_connection(leader, port, ca_pem, "")
                 stack.callback(direct.end)
                 return partial(direct.send, timeout_s=TIMEOUT_S)
             is_unary = self.profile is not Profile.CLIENTS_STREAM

@@ -104,7 +104,7 @@ class Applier:
         metrics: Latency histograms for each phase.
         checkpoint_every_bytes: Minimum amount of log to apply between two snapshots.
         threads: Number of threads that verify voucher signatures.
-        machine: Provides workers and a clock.
+        environment: Provides workers and a clock.
         charge: Called with each block that is less than a day old, before it is applied.
         on_new_nodes: Called on the event loop with the node table when a block changes it, before
             `on_applied`.
@@ -124,7 +124,7 @@ class Applier:
     metrics: WritePathMetrics
     checkpoint_every_bytes: int
     threads: int
-    machine: Environment
+    environment: Environment
     charge: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
     is_awaited: Callable[[], bool] = lambda: True
@@ -132,25 +132,25 @@ class Applier:
     fetch_citations: Callable[[bytes, Callable[[], None]], None] | None = None
 
     def __post_init__(self) -> None:
-        self._sealer = SegmentSealer(self.store, self.applied_index, self.machine)
-        self._saver = SnapshotWriter(
-            self.kernel, self.store, self.history, self.checkpoint_every_bytes, self.machine
+        self._sealer = SegmentSealer(self.store, self.applied_index, self.environment)
+        self._snapshot_writer = SnapshotWriter(
+            self.kernel, self.store, self.history, self.checkpoint_every_bytes, self.environment
         )
-        self._worker = self.machine.worker("apply")
+        self._worker = self.environment.worker("apply")
         self._waiting: deque[CommittedEntry] = deque()
-        self._gathered: list[CommittedEntry] = []
-        self._gathered_bytes = 0
+        self._batch: list[CommittedEntry] = []
+        self._batch_bytes = 0
         self._deferred_count = 0  # the jobs that wait for the archive
         self._timer: asyncio.TimerHandle | None = None
         self._loop = asyncio.get_running_loop()
 
     def put(self, entries: Sequence[CommittedEntry]) -> None:
         """Queues committed entries, batching small ones while no caller is waiting."""
-        self._gathered += entries
+        self._batch += entries
         for entry in entries:
-            self._gathered_bytes += len(entry.payload)
-        is_little = len(self._gathered) < GATHERED_BLOCKS and self._gathered_bytes < GATHERED_BYTES
-        if not (is_little and self.machine.has_fast_paths) or self.is_awaited():
+            self._batch_bytes += len(entry.payload)
+        has_room = len(self._batch) < GATHERED_BLOCKS and self._batch_bytes < GATHERED_BYTES
+        if not (has_room and self.environment.has_fast_paths) or self.is_awaited():
             self.flush_batch()
         elif self._timer is None:
             self._timer = self._loop.call_later(GATHER_S, self.flush_batch)
@@ -159,8 +159,8 @@ class Applier:
         """Submits the batched entries to be applied without further delay."""
         if self._timer is not None:
             self._timer.cancel()
-        entries, size_bytes = self._gathered, self._gathered_bytes
-        self._gathered, self._gathered_bytes, self._timer = [], 0, None
+        entries, size_bytes = self._batch, self._batch_bytes
+        self._batch, self._batch_bytes, self._timer = [], 0, None
         is_first = not self._waiting
         self._waiting += entries
         # Many small entries, as during catch-up, would starve the event loop.
@@ -192,7 +192,7 @@ class Applier:
         self.flush_batch()
         await asyncio.sleep(0)  # small entries are queued in the next loop iteration
         await self._worker.stop()
-        await self._saver.stop(self.applied_index)
+        await self._snapshot_writer.stop(self.applied_index)
         await self._sealer.stop()
 
     def _apply_deferred(self) -> None:
@@ -209,7 +209,10 @@ class Applier:
         index, term, payload = entry.index, entry.term, entry.payload
         if index != self.applied_index + 1:
             raise RuntimeError(f"gap in the log: entry {index} follows entry {self.applied_index}")
-        if payload and self.machine.clock_ns() - block_header(payload).timestamp_ns < _CHARGED_NS:
+        if (
+            payload
+            and self.environment.clock_ns() - block_header(payload).timestamp_ns < _CHARGED_NS
+        ):
             self.charge(payload)  # first, because the block may evict a key that signed in it
         started_s = time.perf_counter()
         try:
@@ -232,5 +235,5 @@ class Applier:
         self._worker.post_callback(self.on_applied, index, term, applied)
         if applied is not None:
             self.history.on_applied(applied.first_sequence + applied.record_count)
-        self._saver.on_applied(index, len(payload))
+        self._snapshot_writer.on_applied(index, len(payload))
         self._sealer.on_applied(index, len(payload))

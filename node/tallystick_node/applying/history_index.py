@@ -90,7 +90,7 @@ class HistoryIndex:
         store: Store,
         *,
         chunk_records: int = HISTORY_CHUNK_RECORDS,
-        machine: Environment = THIS_MACHINE,
+        environment: Environment = THIS_MACHINE,
     ) -> None:
         """Opens the history index, and resets it if its stored list of runs is unusable or was
         built with a different chunk size.
@@ -125,7 +125,7 @@ class HistoryIndex:
         self._resting: HistoryChunk | None = None
         self._rest_records = chunk_records * store.turn // WRITE_TURNS
         self._merging: Iterator[None] | None = None
-        self._worker = machine.worker(
+        self._worker = environment.worker(
             "history", limit=HISTORY_CHUNKS_WAITING, idle=self._merge_next_page
         )
         self.stop = self._worker.stop  # unfinished merges resume at the next start
@@ -184,7 +184,7 @@ class HistoryIndex:
             self._drop_archived_runs()
         self._merging = self._merging or self._next_merge()
         # A merge rewrites its input, so it pauses while the disk is full.
-        if self._merging is None or self._store.room.fill >= UsageLevel.FULL:
+        if self._merging is None or self._store.disk_space.fill >= UsageLevel.FULL:
             return False
         with self._store.checking_history_pages():
             if next(self._merging, True):

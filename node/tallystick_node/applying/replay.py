@@ -29,7 +29,7 @@ def rebuild_state(
     store: Store,
     *,
     chunk_records: int = HISTORY_CHUNK_RECORDS,
-    machine: Environment = THIS_MACHINE,
+    environment: Environment = THIS_MACHINE,
 ) -> tuple[Kernel, int, HistoryIndex]:
     """Rebuilds the state at startup from the latest snapshot and the committed log.
 
@@ -45,10 +45,10 @@ def rebuild_state(
         if applied < store.base_index:
             kernel, applied = _base_state(genesis, store)
     superseded_cards.save_of_snapshot(kernel, store)
-    history = HistoryIndex(kernel, store, chunk_records=chunk_records, machine=machine)
-    report_s = machine.monotonic_s() + PROGRESS_INTERVAL_S
+    history = HistoryIndex(kernel, store, chunk_records=chunk_records, environment=environment)
+    report_s = environment.monotonic_s() + PROGRESS_INTERVAL_S
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
-        if (now_s := machine.monotonic_s()) >= report_s:
+        if (now_s := environment.monotonic_s()) >= report_s:
             report_s = now_s + PROGRESS_INTERVAL_S
             log.info("replaying the log", done=applied, total=store.commit_index)
         done = apply_entry(kernel, store, index, payload)

@@ -75,7 +75,7 @@ class SegmentBuilder:
         if low > applied_index:
             return False
         self._writer = None
-        if not self._store.room.has_room(self._segment_bytes):
+        if not self._store.disk_space.has_room(self._segment_bytes):
             raise OSError(errno.ENOSPC, "cannot write a log segment: the disk is full")
         if writer is None:
             writer, self._written_bytes = self._store.segments.start_segment(), 0
@@ -114,23 +114,23 @@ class SegmentSealer:
         self,
         store: Store,
         applied_index: int,
-        machine: Environment,
+        environment: Environment,
         *,
         segment_entries: int = SEGMENT_ENTRIES,
     ) -> None:
         """Starts moving into segments any entries left over from the previous run or an earlier
         release.
         """
-        self._cutter = SegmentBuilder(store, segment_entries=segment_entries)
+        self._builder = SegmentBuilder(store, segment_entries=segment_entries)
         self._at_once = min(SEALED_AT_ONCE, segment_entries)
         self._applied_index = applied_index
-        self._now_s = machine.monotonic_s
+        self._now_s = environment.monotonic_s
         self._waiting_count = applied_index + 1 - store.first_unsealed_index
         self._waiting_bytes = 0
         self._busy_since_s = 0.0
         self._is_busy = False
         self._loop = asyncio.get_running_loop()
-        self._worker = machine.worker("sealer")
+        self._worker = environment.worker("sealer")
         self._begin_if_due()
 
     def on_applied(self, index: int, size_bytes: int) -> None:
@@ -145,7 +145,7 @@ class SegmentSealer:
     async def stop(self) -> None:
         """Waits for writing to end. The next start rewrites the unfinished segment."""
         await self._worker.stop()
-        self._cutter.close()
+        self._builder.close()
 
     def _begin_if_due(self) -> None:
         is_due = self._waiting_count >= self._at_once or self._waiting_bytes >= SEALED_AT_ONCE_BYTES
@@ -161,7 +161,7 @@ class SegmentSealer:
         share = sealing_share(started_s - self._busy_since_s)
         self._waiting_count = self._waiting_bytes = 0
         try:
-            self._is_busy = self._cutter.write_next_batch(self._applied_index)
+            self._is_busy = self._builder.write_next_batch(self._applied_index)
             rest_s = (self._now_s() - started_s) * (1 / share - 1)
         except DamagedLogError as error:
             _log.error("the log is damaged; sealing has stopped", why=str(error))

@@ -28,7 +28,7 @@ class SnapshotWriter:
         store: Store,
         history: HistoryIndex,
         checkpoint_every_bytes: int,
-        machine: Environment,
+        environment: Environment,
     ) -> None:
         """Creates a writer that waits for at least `checkpoint_every_bytes` of applied log between
         snapshots.
@@ -41,7 +41,7 @@ class SnapshotWriter:
         self._state_bytes = store.snapshot_bytes
         self._base = store.base
         self._is_writing = False
-        self._worker = machine.worker("saver")
+        self._worker = environment.worker("saver")
 
     def on_applied(self, index: int, size_bytes: int) -> None:
         """Counts an applied entry and starts a snapshot if enough log has accumulated."""

@@ -64,17 +64,17 @@ class NodeArchive:
         settings: ArchiveSettings,
         identity: NodeIdentity,
         metrics: NodeMetrics,
-        machine: Environment,
+        environment: Environment,
     ) -> None:
         self._config, self._settings, self._identity = config, settings, identity
-        self._metrics, self._machine = metrics, machine
+        self._metrics, self._environment = metrics, environment
         self._files = files_of(config, always_waits=False)
         self._evidence = KeptEvidence(config.directory / DATABASE_DIRECTORY, identity)
         self.staged: Staged | None = None
         self._signed = self._local_bytes = self._seen_index = self._warned_epoch = 0
         self._scrub_turn = -1
         self._unsigned = (0, 0)  # the first record after the signed epoch, and its time
-        self._worked_from_s = self._reported_s = machine.monotonic_s()
+        self._worked_from_s = self._reported_s = environment.monotonic_s()
         self._loaded_until_s = 0.0
 
     async def open(self, store: Store) -> None:
@@ -222,7 +222,7 @@ class NodeArchive:
             return
         if not (may_join(chain, self._identity) or has_leader_deleted):
             return
-        keep_days, now_ns = self._settings.keep_days, self._machine.clock_ns()
+        keep_days, now_ns = self._settings.keep_days, self._environment.clock_ns()
         staged = newest_snapshot(self._files, chain, self._identity, keep_days, now_ns)
         base = staged.log.base
         has_entry = partial(self._store.has_entry, base.index, staged.log.runs[-1][1])
@@ -240,7 +240,7 @@ class NodeArchive:
             self._files,
             signed=note.signed.number,
             keep_days=self._settings.keep_days,
-            now_ns=self._machine.clock_ns(),
+            now_ns=self._environment.clock_ns(),
         )
         if move is None or members.learners:
             return None
@@ -266,7 +266,7 @@ class NodeArchive:
         if self._store.is_untidy:
             tidy(self._store, log, self._rest)
         kept = log.local_files()
-        turn = self._machine.clock_ns() * len(kept) // limits.EPOCH_SCRUB_NS
+        turn = self._environment.clock_ns() * len(kept) // limits.EPOCH_SCRUB_NS
         if turn != self._scrub_turn:
             self._scrub_turn = turn
             files.scrub(*kept[turn % len(kept)], self._rest)
@@ -293,7 +293,7 @@ class NodeArchive:
 
     def _rest(self) -> None:
         """Limits the work to `ARCHIVE_SHARE` of the time, while the ledger has payments."""
-        now_s = self._machine.monotonic_s()
+        now_s = self._environment.monotonic_s()
         worked_s = now_s - self._worked_from_s
         if worked_s >= limits.ARCHIVE_PIECE_S:
             if self._store.last_index != self._seen_index:
@@ -301,10 +301,10 @@ class NodeArchive:
             with idle():
                 if now_s < self._loaded_until_s:
                     time.sleep(min(worked_s * (1 / limits.ARCHIVE_SHARE - 1), 1))
-            self._worked_from_s = self._machine.monotonic_s()
+            self._worked_from_s = self._environment.monotonic_s()
 
     def _report(self, event: str, done: int, total: int) -> None:
-        now_s = self._machine.monotonic_s()
+        now_s = self._environment.monotonic_s()
         if now_s - self._reported_s >= limits.PROGRESS_INTERVAL_S:
             self._reported_s = now_s
             _log.info(event, done=done, total=total)
@@ -313,7 +313,7 @@ class NodeArchive:
 
     def _run(self, work: Callable[[], _T]) -> Awaitable[_T]:
         def timed() -> _T:
-            self._worked_from_s = self._reported_s = self._machine.monotonic_s()
+            self._worked_from_s = self._reported_s = self._environment.monotonic_s()
             return work()
 
         return ArchiveJob(timed).run()

@@ -153,13 +153,13 @@ class Health:
 
     async def report(self, *, with_details: bool) -> pb.GetHealthResponse:
         """Checks readiness, and returns the response to GetHealth."""
-        fitness = self._replica.fitness
+        eligibility = self._replica.eligibility
         return pb.GetHealthResponse(
             not_ready=await self.check(),
             voters=sorted(self.membership().voters),
             details=self.details() if with_details else None,
-            round_trips_us={peer: ns // 1_000 for peer, ns in fitness.round_trips_ns().items()},
-            preferred_leader=fitness.preferred_leader,
+            round_trips_us={peer: ns // 1_000 for peer, ns in eligibility.round_trips_ns().items()},
+            preferred_leader=eligibility.preferred_leader,
         )
 
     def details(self) -> pb.HealthDetails:
@@ -173,7 +173,9 @@ class Health:
             ca_left_s=int(ca_seconds_left(self._identity)),
             backup_age_s=self.last_backup.age_s,
             backup_outdated=self.last_backup.is_outdated,
-            silent_peers=[peer for peer in peers if not self._replica.fitness.is_responsive(peer)],
+            silent_peers=[
+                peer for peer in peers if not self._replica.eligibility.is_responsive(peer)
+            ],
         )
 
     def _notify_watchers(self) -> None:
@@ -188,8 +190,8 @@ class Health:
             return "its certificate has expired"
         if self._identity.raft_id not in self.membership().voters:
             return "it is not a voter"
-        if not self._replica.fitness.is_known_current():
-            return self._replica.fitness.describe_doubt()
+        if not self._replica.eligibility.is_known_current():
+            return self._replica.eligibility.describe_doubt()
         return "" if self._replica.leader_id else "it knows no leader"
 
     async def _confirm_readiness(self) -> str:

@@ -77,7 +77,7 @@ class LedgerService(ReadService):
                 "missing envelope selector: set either key or sequence",
             )
         key = request.key
-        is_anybodys = by == "key" and not key.principal
+        is_any_principal = by == "key" and not key.principal
         if by == "key" and (
             len(key.envelope_id) != ID_BYTES or len(key.principal) not in (0, ID_BYTES)
         ):
@@ -93,7 +93,7 @@ class LedgerService(ReadService):
         )
         if found is not None and access.may_read_envelope(reader, signer):
             return envelope_message(found, before)
-        if found is not None and is_anybodys:
+        if found is not None and is_any_principal:
             presence = pb.GetEnvelopeResponse.NOT_YOURS
             return pb.GetEnvelopeResponse(presence=presence, next_sequence=before)
         if not self.reads.is_whole and (by == "key" or request.sequence < before):
@@ -108,7 +108,7 @@ class LedgerService(ReadService):
         return pb.GetEnvelopeResponse(presence=presence, next_sequence=before)
 
     def _find(
-        self, request: pb.GetEnvelopeRequest, asker: bytes
+        self, request: pb.GetEnvelopeRequest, caller_principal: bytes
     ) -> tuple[FoundEnvelope | None, bytes | None]:
         """Returns the requested envelope and its principal, trying the caller's own first.
 
@@ -118,7 +118,7 @@ class LedgerService(ReadService):
         if request.WhichOneof("by") == "sequence":
             found = self.reads.find(request.sequence)
         else:
-            found = self.reads.find_by_id(key.principal or asker, key.envelope_id)
+            found = self.reads.find_by_id(key.principal or caller_principal, key.envelope_id)
             if found is None and not key.principal:
                 found = self.reads.find_first_by_id(key.envelope_id)
         if found is None:
@@ -137,8 +137,8 @@ class LedgerService(ReadService):
             if request.with_nodes:
                 status.nodes = self.nodes()
             return status
-        is_watchman = caller.reader().scope in (Scope.AUDIT, Scope.OPERATE)
-        return await self.digests.status(is_new=is_watchman)
+        may_audit = caller.reader().scope in (Scope.AUDIT, Scope.OPERATE)
+        return await self.digests.status(is_new=may_audit)
 
     # -- wiring ----------------------------------------------------------------------------------
 

@@ -43,7 +43,7 @@ class BlockChecker:
         threads: int,
         metrics: NodeMetrics,
         on_checked: OnChecked,
-        machine: Environment,
+        environment: Environment,
         is_unapproved_upgrade: Callable[[bytes], bool],
     ) -> None:
         """Creates the checker and its worker, which uses up to `threads` per signature batch.
@@ -56,8 +56,8 @@ class BlockChecker:
         self._is_unapproved_upgrade = is_unapproved_upgrade
         self._metrics = metrics
         self._on_checked = on_checked
-        self._random = machine.random
-        self._worker = machine.worker("block check")
+        self._random = environment.random
+        self._worker = environment.worker("block check")
         self.signatures_verified = 0
         self.stop = self._worker.stop
 

@@ -59,24 +59,28 @@ class CampaignGuard:
         self._core = core
         self._chain = chain
         self._writes = writes
-        self._heeded = 0
+        self._handled_change = 0
 
-    def is_allowed(self, doubt: StaleReplicaGuard | None, log_end: LogEnd) -> bool:
+    def is_allowed(self, stale_guard: StaleReplicaGuard | None, log_end: LogEnd) -> bool:
         """Returns whether this node may campaign: False while a committed membership change is not
         yet applied (guard 1).
 
         A sole voter needs no messages to win, so `suppressed_while_stale` cannot stop it. The
         recovered founder of a one-node ledger is a sole voter until its log has the later nodes.
         """
-        if doubt and not doubt.has_caught_up(log_end) and len(self._core.status().voters) == 1:
+        if (
+            stale_guard
+            and not stale_guard.has_caught_up(log_end)
+            and len(self._core.status().voters) == 1
+        ):
             return False
         return not 0 < self._chain.next_change <= self._writes.commit_index
 
     def on_committed(self, role: RaftRole) -> None:
         """Stops campaigning when a membership change is committed."""
         change = self._chain.next_change
-        if self._heeded < change <= self._writes.commit_index:
-            self._heeded = change
+        if self._handled_change < change <= self._writes.commit_index:
+            self._handled_change = change
             self._core.allow_campaigns(False)
             if role in (RaftRole.CANDIDATE, RaftRole.PRE_CANDIDATE):
                 self.end()
@@ -86,26 +90,28 @@ class CampaignGuard:
         self._core.step_down()
 
 
-def may_process(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:
+def may_process(stale_guard: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:
     """Returns whether a possibly stale replica may safely process a Raft message.
 
     `log_end` is the term and index of this node's last entry.
     """
     asked = (frame.log_term, frame.index)
     if frame.msg_type == RaftMessageType.REQUEST_PRE_VOTE:  # a pre-vote is not binding
-        return doubt.has_caught_up(asked)
+        return stale_guard.has_caught_up(asked)
     if frame.msg_type == RaftMessageType.REQUEST_VOTE:
-        return doubt.may_vote(frame.term, asked)
+        return stale_guard.may_vote(frame.term, asked)
     if frame.msg_type == RaftMessageType.TIMEOUT_NOW:
-        return doubt.may_vote(frame.term + 1, log_end)
-    return frame.msg_type not in LEADER_MESSAGES or doubt.may_follow(frame.term)
+        return stale_guard.may_vote(frame.term + 1, log_end)
+    return frame.msg_type not in LEADER_MESSAGES or stale_guard.may_follow(frame.term)
 
 
-def suppressed_while_stale(doubt: StaleReplicaGuard, term: int, log_end: LogEnd) -> frozenset[int]:
+def suppressed_while_stale(
+    stale_guard: StaleReplicaGuard, term: int, log_end: LogEnd
+) -> frozenset[int]:
     """Returns the vote request types that a possibly stale replica must not send.
 
     `term` and `log_end` are this node's current term and last log position.
     """
-    if not doubt.has_caught_up(log_end):
+    if not stale_guard.has_caught_up(log_end):
         return PRE_VOTE | _VOTE
-    return _NOTHING if doubt.may_vote(term, log_end) else _VOTE
+    return _NOTHING if stale_guard.may_vote(term, log_end) else _VOTE

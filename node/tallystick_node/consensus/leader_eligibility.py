@@ -121,7 +121,7 @@ class ConsensusView(Protocol):
     def match_index(self, peer: int) -> int:
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
 
-    def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
+    def set_stale_guard(self, stale_guard: StaleReplicaGuard | None) -> None:
         """Sets the election restrictions for a node that may have started from an old copy of its
         directory. None removes them.
         """
@@ -142,8 +142,8 @@ class LeaderEligibility:
     def __init__(
         self,
         raft_id: int,
-        candidate: ConsensusView,
-        clocks: PeerHealth,
+        consensus: ConsensusView,
+        peer_health: PeerHealth,
         *,
         clock_ns: Callable[[], int],
         monotonic_s: Callable[[], float],
@@ -156,7 +156,7 @@ class LeaderEligibility:
         lost: Collection[int] = (),
         recovery_number: Callable[[], int] = lambda: 0,
         proved_until: Callable[[int], int] = lambda index: index,
-        companions: frozenset[int] = frozenset(),
+        accepting_peers: frozenset[int] = frozenset(),
         preferred_leader: int = 0,
         is_disk_low: Callable[[], bool] = lambda: False,
         pending_sync_ns: Callable[[], int] = lambda: 0,
@@ -165,18 +165,18 @@ class LeaderEligibility:
         """Creates the monitor, and restricts the node in elections if it may have started from an
         old copy of its directory.
 
-        `sync_ns` returns the typical duration of a log fsync. `act` runs a call on `candidate` and
+        `sync_ns` returns the typical duration of a log fsync. `act` runs a call on `consensus` and
         then the resulting actions. `lead_with_any_clock` skips the clock checks. A `directory` of
         None is assumed never to have been copied. `proved_until` caps a log index at the point up
         to which the membership can be proved. `lost` peers have permanently lost their data, and
-        `companions` accepted this node's recovery, if there was one. `preferred_leader` is the
+        `accepting_peers` accepted this node's recovery, if there was one. `preferred_leader` is the
         Raft id in this node's setting, or 0. `pending_sync_ns` returns the age of a running fsync.
         `recovery_number` returns the number of the latest node recovery that this node accepted.
         `guarded_clock` is the source of `clock_ns`.
         """
         self._raft_id = raft_id
-        self._candidate = candidate
-        self._clocks = clocks
+        self._consensus = consensus
+        self._peer_health = peer_health
         self._clock_ns, self._guarded_clock = clock_ns, guarded_clock
         self._monotonic_s = monotonic_s
         self._sync_ns = sync_ns
@@ -184,16 +184,16 @@ class LeaderEligibility:
         self._act = act
         self._alarm = alarm
         self._any_clock = lead_with_any_clock
-        self._said_s: dict[tuple[AlarmKind, int], float] = {}
+        self._last_alarm_s: dict[tuple[AlarmKind, int], float] = {}
         self._directory = directory
         self._peers = peers
         self._began_ns = self.now().monotonic_ns
         self._last_index = 0
         self._rounds_kept_up: dict[int, int] = {}
-        self._farewell: RemovalTracker | None = None
+        self._removal_tracker: RemovalTracker | None = None
         self._removed_by: set[int] = set()
         self._unknown_to: set[int] = set()
-        self._gave_way_s = -LASTING_ALARM_S
+        self._yielded_s = -LASTING_ALARM_S
         self._other_voters: frozenset[int] = frozenset(peers)
         self._voters = self._other_voters | {raft_id}
         self.preferred_leader = preferred_leader
@@ -206,30 +206,30 @@ class LeaderEligibility:
         self._preferences: dict[int, LeaderPreference] = {}  # from the current round of probes
         self._lost, self._recovery_number = frozenset(lost), recovery_number
         self._proved_until = proved_until
-        self._doubt: StaleReplicaGuard | None = None
-        self._companions = frozenset[int]()
+        self._stale_guard: StaleReplicaGuard | None = None
+        self._accepting_peers = frozenset[int]()
         self._is_first_start = False
         self._awaited = ""
         if directory is not None and is_copy(directory):
             is_new = is_recreated_and_behind(directory)
-            self._companions = companions if is_new else frozenset()
-            self._is_first_start = is_new and not companions and candidate.log_end == (0, 0)
-            self._doubt = StaleReplicaGuard(self._companions or set(peers) - self._lost)
-            candidate.set_stale_guard(self._doubt)
+            self._accepting_peers = accepting_peers if is_new else frozenset()
+            self._is_first_start = is_new and not accepting_peers and consensus.log_end == (0, 0)
+            self._stale_guard = StaleReplicaGuard(self._accepting_peers or set(peers) - self._lost)
+            consensus.set_stale_guard(self._stale_guard)
 
     # -- queries -----------------------------------------------------------------------------------
 
     def health_probe(self) -> HealthProbe:
-        log_time_ns = self._candidate.tip.min_next_timestamp_ns
+        log_time_ns = self._consensus.tip.min_next_timestamp_ns
         return HealthProbe(
             self._clock_ns(),
             log_time_ns,
             max(self._sync_ns(), self._pending_sync_ns()),
-            self._candidate.term,
-            *self._candidate.log_end,
+            self._consensus.term,
+            *self._consensus.log_end,
             durable_commit_index=min(
-                self._candidate.durable_commit_index,
-                self._proved_until(self._candidate.applied_index),
+                self._consensus.durable_commit_index,
+                self._proved_until(self._consensus.applied_index),
             ),
             preference=self._own_preference(),
         )
@@ -238,42 +238,42 @@ class LeaderEligibility:
         is_fit = (
             self._is_fit
             and self.is_known_current()
-            and not self._candidate.sits_out_elections
+            and not self._consensus.sits_out_elections
             and not self._is_disk_low()
         )
         return LeaderPreference(
             self.preferred_leader,
             is_fit,
-            self._candidate.applied_index,
+            self._consensus.applied_index,
             self._reached_voters,
             self._recovery_number(),
         )
 
     def round_trips_ns(self) -> dict[int, int]:
         """Returns the round trip to each peer that has responded recently."""
-        return self._clocks.round_trips_ns(self._peers, self.now())
+        return self._peer_health.round_trips_ns(self._peers, self.now())
 
     def max_accepted_time_ns(self) -> int:
         """Returns the latest block timestamp that most other nodes would accept."""
-        return self._clocks.max_accepted_time_ns(self.now())
+        return self._peer_health.max_accepted_time_ns(self.now())
 
     def may_timestamp_blocks(self) -> bool:
         """Returns whether this node's clock is fit to timestamp blocks (not too far ahead)."""
-        log_time_ns = self._candidate.tip.min_next_timestamp_ns
-        return self._any_clock or self._clocks.clock_skew_ns(self.now(), log_time_ns) <= 0
+        log_time_ns = self._consensus.tip.min_next_timestamp_ns
+        return self._any_clock or self._peer_health.clock_skew_ns(self.now(), log_time_ns) <= 0
 
     def all_support_rules(self, version: int, lost: Collection[int]) -> bool:
         """Returns whether all peers support rules `version`, ignoring unresponsive peers in
         `lost`.
         """
-        return self._clocks.all_support_rules(version, self._peers, lost, self.now())
+        return self._peer_health.all_support_rules(version, self._peers, lost, self.now())
 
     def may_leave(self) -> bool:
         """Returns whether this node was removed and its vote can no longer be needed.
 
         If it was unreachable at the time, a majority of the other voters must confirm the removal.
         """
-        if self._farewell is not None and self._farewell.is_complete:
+        if self._removal_tracker is not None and self._removal_tracker.is_complete:
             return True
         return 2 * len(self._removed_by & self._other_voters) > len(self._other_voters)
 
@@ -296,8 +296,8 @@ class LeaderEligibility:
         """
         self._unknown_to.add(peer)
         now_s = self._monotonic_s()
-        if self._candidate.role is Role.LEADER and now_s - self._gave_way_s >= LASTING_ALARM_S:
-            self._gave_way_s = now_s
+        if self._consensus.role is Role.LEADER and now_s - self._yielded_s >= LASTING_ALARM_S:
+            self._yielded_s = now_s
             self._act(lambda: self._transfer_leadership(avoid=peer))
 
     @property
@@ -311,7 +311,7 @@ class LeaderEligibility:
         return bool(self._unknown_to)
 
     def is_responsive(self, peer: int) -> bool:
-        return self.now().monotonic_ns - self._clocks.last_response_ns(peer) <= VITALS_VALID_NS
+        return self.now().monotonic_ns - self._peer_health.last_response_ns(peer) <= VITALS_VALID_NS
 
     def is_caught_up(self, peer: int) -> bool:
         """Returns whether `peer` has stayed within a second of this leader's log for a while.
@@ -324,11 +324,11 @@ class LeaderEligibility:
         """Returns whether this node is known not to be running from an old copy of its
         directory.
         """
-        return self._doubt is None
+        return self._stale_guard is None
 
     def describe_doubt(self) -> str:
         """Returns why a node that is not known to be current does not vote yet."""
-        peers = self._doubt.unreported_peers if self._doubt else ()
+        peers = self._stale_guard.unreported_peers if self._stale_guard else ()
         silent = ", ".join(f"node {peer}" for peer in peers)
         if silent and self._is_founding():
             return f"it waits for {silent}, because a new ledger starts once all of its nodes run"
@@ -337,11 +337,11 @@ class LeaderEligibility:
 
     def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last probe response from `peer`, or 0."""
-        return self._clocks.last_response_ns(peer)
+        return self._peer_health.last_response_ns(peer)
 
     def log_position(self) -> tuple[int, int]:
         """Returns the current term and the last log index."""
-        return self._candidate.term, self._candidate.log_end[1]
+        return self._consensus.term, self._consensus.log_end[1]
 
     def on_peer_recovered(self, peer: int) -> None:
         """Transfers leadership because `peer` lost its directory, including entries that it had
@@ -355,7 +355,7 @@ class LeaderEligibility:
         """Transfers leadership if the timestamp in a client's id shows that this node's clock is
         behind its peers' clocks.
         """
-        if not self._clocks.would_accept_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
+        if not self._peer_health.would_accept_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
             return False
         ahead_s = (id_time_ns - self._clock_ns()) / NS_PER_S
         detail = (
@@ -368,18 +368,18 @@ class LeaderEligibility:
 
     def yield_for_full_disk(self, can_append: bool) -> None:
         """Transfers leadership if that is due. `can_append` is whether log entries still fit."""
-        candidate, transfers = self._candidate, self._full_disk_transfers
-        term, now_s = candidate.term, self._monotonic_s()
+        consensus, transfers = self._consensus, self._full_disk_transfers
+        term, now_s = consensus.term, self._monotonic_s()
         # If this node cannot even follow, a successor needs a majority without it.
         needed = 1 if can_append else len(self._voters) // 2 + 1
-        has_fit = len(candidate.fit_peers & self._other_voters) >= needed
+        has_fit = len(consensus.fit_peers & self._other_voters) >= needed
 
         def transfer() -> None:
             avoid = transfers.failed_target(term)
-            if target := candidate.transfer_leadership(avoid) or candidate.transfer_leadership():
+            if target := consensus.transfer_leadership(avoid) or consensus.transfer_leadership():
                 transfers.record_attempt(target, term, now_s)
 
-        is_leader = candidate.role is Role.LEADER
+        is_leader = consensus.role is Role.LEADER
         if is_leader and transfers.is_due(term, now_s, has_fit_successor=has_fit):
             self._act(transfer)
 
@@ -387,23 +387,29 @@ class LeaderEligibility:
         self._peers = membership.others(self._raft_id)
         self._voters = membership.voters
         self._other_voters = membership.voters - {self._raft_id}
-        self._clocks.change_voters(membership.voters, membership.majority)
-        if self._doubt is not None:
-            if self._companions:  # its log still reflects an earlier membership
-                self._doubt.set_peers(self._companions - membership.gone.keys())
+        self._peer_health.change_voters(membership.voters, membership.majority)
+        if self._stale_guard is not None:
+            if self._accepting_peers:  # its log still reflects an earlier membership
+                self._stale_guard.set_peers(self._accepting_peers - membership.gone.keys())
             else:
-                self._doubt.set_peers(self._peers.keys() - self._lost)
-        if self._raft_id in membership.gone and self._farewell is None:
+                self._stale_guard.set_peers(self._peers.keys() - self._lost)
+        if self._raft_id in membership.gone and self._removal_tracker is None:
             # after a restart, a later index is also safe
-            removed_index = self._candidate.applied_index + 1
-            self._farewell = RemovalTracker(removed_index, membership.voters, membership.majority)
+            removed_index = self._consensus.applied_index + 1
+            self._removal_tracker = RemovalTracker(
+                removed_index, membership.voters, membership.majority
+            )
 
     # -- evaluation --------------------------------------------------------------------------------
 
     async def run(self, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
         """Probes all peers and re-evaluates eligibility periodically, until cancelled."""
         while True:
-            awaited = self._doubt.peers if self._doubt and self._doubt.unreported_peers else ()
+            awaited = (
+                self._stale_guard.peers
+                if self._stale_guard and self._stale_guard.unreported_peers
+                else ()
+            )
             await asyncio.gather(
                 *(self._probe_peer(peer, ask) for peer in {*self._peers, *awaited})
             )
@@ -414,14 +420,14 @@ class LeaderEligibility:
             await asyncio.sleep(VITALS_INTERVAL_S)
 
     def _watch_followers(self) -> None:
-        candidate, wanted = self._candidate, self._last_index
+        consensus, wanted = self._consensus, self._last_index
         self._rounds_kept_up = {
             peer: self._rounds_kept_up.get(peer, 0) + 1
             for peer in self._peers
-            if 0 < wanted <= candidate.match_index(peer)
+            if 0 < wanted <= consensus.match_index(peer)
         }
-        self._last_index = candidate.log_end[1]
-        self._earlier_applied_index = candidate.applied_index
+        self._last_index = consensus.log_end[1]
+        self._earlier_applied_index = consensus.applied_index
 
     def _yield_to_preferred(self, earlier_index: int) -> None:
         """Transfers leadership to the preferred node once that node has caught up.
@@ -430,7 +436,7 @@ class LeaderEligibility:
         `earlier_index`, where this node's log ended in the last round. It must also reach as many
         voters as this node, or a follower would be cut off.
         """
-        candidate, now_s = self._candidate, self._monotonic_s()
+        consensus, now_s = self._consensus, self._monotonic_s()
         self._reached_voters = len(self._other_voters & self._preferences.keys())
         self._preferences[self._raft_id] = self._own_preference()
         reports = {
@@ -438,15 +444,15 @@ class LeaderEligibility:
         }
         self._preferences.clear()
         self._preferred.observe(reports, len(self._voters) // 2 + 1, now_s)
-        self._preferred.observe_leader(candidate.leader_id, candidate.term, now_s)
+        self._preferred.observe_leader(consensus.leader_id, consensus.term, now_s)
         successor = self._preferred.successor(now_s)
 
         def transfer() -> None:
-            if candidate.transfer_leadership(0, successor):
-                self._preferred.count_attempt(candidate.term + 1)
+            if consensus.transfer_leadership(0, successor):
+                self._preferred.count_attempt(consensus.term + 1)
 
         if (
-            candidate.role is Role.LEADER
+            consensus.role is Role.LEADER
             and successor
             and self.is_caught_up(successor)
             and reports[successor].applied_index >= earlier_index
@@ -455,48 +461,50 @@ class LeaderEligibility:
             self._act(transfer)
 
     async def _probe_peer(self, peer: int, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
-        asked_ns, acknowledged = self.now().monotonic_ns, self._candidate.match_index(peer)
-        term = self._candidate.term
+        asked_ns, acknowledged = self.now().monotonic_ns, self._consensus.match_index(peer)
+        term = self._consensus.term
         try:
             async with asyncio.timeout(VITALS_TIMEOUT_S):
                 answer = await ask(peer)
         except TimeoutError:
             answer = None
-        vitals = HealthProbe.decode(answer or b"")
-        if vitals and vitals.preference.is_fit and vitals.last_index >= self._earlier_applied_index:
-            self._candidate.fit_peers |= {peer}
+        probe = HealthProbe.decode(answer or b"")
+        if probe and probe.preference.is_fit and probe.last_index >= self._earlier_applied_index:
+            self._consensus.fit_peers |= {peer}
         else:
-            self._candidate.fit_peers -= {peer}
-        if vitals is not None:
+            self._consensus.fit_peers -= {peer}
+        if probe is not None:
             self._unknown_to.discard(peer)
-            self._preferences[peer] = vitals.preference
-            if self._farewell is not None:
-                self._farewell.record_response(peer, vitals.durable_commit_index)
-            self._clocks.record_response(peer, vitals, asked_ns, self.now().monotonic_ns)
-            is_comparable = term == self._candidate.term  # a new leader may truncate the peer's log
-            self.compare_logs(peer, vitals, acknowledged if is_comparable else 0)
+            self._preferences[peer] = probe.preference
+            if self._removal_tracker is not None:
+                self._removal_tracker.record_response(peer, probe.durable_commit_index)
+            self._peer_health.record_response(peer, probe, asked_ns, self.now().monotonic_ns)
+            is_comparable = term == self._consensus.term  # a new leader may truncate the peer's log
+            self.compare_logs(peer, probe, acknowledged if is_comparable else 0)
 
-    def compare_logs(self, peer: int, vitals: HealthProbe, acknowledged: int) -> None:
+    def compare_logs(self, peer: int, probe: HealthProbe, acknowledged: int) -> None:
         """Uses a peer's log position to detect whether this node or `peer` is running from an old
         copy of its directory.
 
         `acknowledged` is the peer's match index from before the probe was sent.
         """
-        if self._doubt is not None:
-            if self._lost and vitals.preference.recovery_number > self._recovery_number():
+        if self._stale_guard is not None:
+            if self._lost and probe.preference.recovery_number > self._recovery_number():
                 # A lost node may be back, and be the only one with entries that this copy lacks.
-                self._doubt.set_peers(self._doubt.peers | self._lost.intersection(self._peers))
-                self._lost = self._companions = frozenset()
-            log_end = (vitals.last_term, vitals.last_index)
-            members = vitals.nodes_with_roles(NodeRole.VOTER, NodeRole.LEARNER) - self._lost
-            removed = vitals.nodes_with_roles(NodeRole.GONE)
-            self._doubt.record_response(
-                peer, vitals.term, log_end, members - {self._raft_id}, removed
+                self._stale_guard.set_peers(
+                    self._stale_guard.peers | self._lost.intersection(self._peers)
+                )
+                self._lost = self._accepting_peers = frozenset()
+            log_end = (probe.last_term, probe.last_index)
+            members = probe.nodes_with_roles(NodeRole.VOTER, NodeRole.LEARNER) - self._lost
+            removed = probe.nodes_with_roles(NodeRole.GONE)
+            self._stale_guard.record_response(
+                peer, probe.term, log_end, members - {self._raft_id}, removed
             )
-        if vitals.last_index < acknowledged and vitals.term <= self._candidate.term:
+        if probe.last_index < acknowledged and probe.term <= self._consensus.term:
             detail = (
                 f"node {peer} acknowledged the log up to index {acknowledged} but has it only up "
-                f"to {vitals.last_index}: it was restored from an older copy, or its disk loses "
+                f"to {probe.last_index}: it was restored from an older copy, or its disk loses "
                 "synced writes"
             )
             if self._raise_alarm(AlarmKind.OLDER_COPY, detail, peer):
@@ -508,11 +516,11 @@ class LeaderEligibility:
         """Raises an alarm while this node may be running from an old copy of its directory, and
         lifts its election restrictions once that is safe.
         """
-        doubt, log_end = self._doubt, self._candidate.log_end
-        if doubt is None or self._directory is None:
+        stale_guard, log_end = self._stale_guard, self._consensus.log_end
+        if stale_guard is None or self._directory is None:
             return
-        if not doubt.has_caught_up(log_end):
-            silent = ", ".join(f"node {peer}" for peer in doubt.unreported_peers)
+        if not stale_guard.has_caught_up(log_end):
+            silent = ", ".join(f"node {peer}" for peer in stale_guard.unreported_peers)
             detail = (
                 "this node's directory is new or a copy, and may lack entries that the "
                 "node acknowledged, so it "
@@ -526,20 +534,22 @@ class LeaderEligibility:
             elif silent and silent != self._awaited:
                 self._awaited = silent
                 _log.info("a new ledger starts once all of its nodes run", waiting_for=silent)
-        elif doubt.is_complete(self._candidate.applied_end) and mark_original(self._directory):
-            self._doubt = None
-            self._candidate.set_stale_guard(None)
+        elif stale_guard.is_complete(self._consensus.applied_end) and mark_original(
+            self._directory
+        ):
+            self._stale_guard = None
+            self._consensus.set_stale_guard(None)
 
     def _is_founding(self) -> bool:
         """Returns whether a founder's new node is still within its time to wait for the others."""
         is_early = self.now().monotonic_ns - self._began_ns < FOUNDING_NS
-        return self._is_first_start and self._doubt is not None and is_early
+        return self._is_first_start and self._stale_guard is not None and is_early
 
     def _check_isolation(self) -> None:
         """Raises an alarm if no peer has responded for a long time."""
-        response_ns = max([self._began_ns, *map(self._clocks.last_response_ns, self._peers)])
+        response_ns = max([self._began_ns, *map(self._peer_health.last_response_ns, self._peers)])
         is_alone = (
-            self.now().monotonic_ns - response_ns > ALONE_NS and not self._candidate.leader_id
+            self.now().monotonic_ns - response_ns > ALONE_NS and not self._consensus.leader_id
         )
         if self._peers and is_alone and not self._is_founding():
             detail = (
@@ -556,8 +566,8 @@ class LeaderEligibility:
         self._check_jump()
         own, now = self.health_probe(), self.now()
         leap_ns = own.clock_ns - own.log_time_ns if own.log_time_ns else 0
-        off_ns = 0 if self._any_clock else self._clocks.clock_skew_ns(now, own.log_time_ns)
-        is_slow = self._clocks.is_disk_slow(self._sync_ns(), now, self._pending_sync_ns())
+        off_ns = 0 if self._any_clock else self._peer_health.clock_skew_ns(now, own.log_time_ns)
+        is_slow = self._peer_health.is_disk_slow(self._sync_ns(), now, self._pending_sync_ns())
         if off_ns:
             self._raise_alarm(AlarmKind.WRONG_CLOCK, clock_messages.skew(off_ns))
         if is_slow:
@@ -566,45 +576,45 @@ class LeaderEligibility:
                 "longer than on its peers: this node avoids leadership"
             )
             self._raise_alarm(AlarmKind.SLOW_DISK, detail)
-        is_leader = self._candidate.role is Role.LEADER
+        is_leader = self._consensus.role is Role.LEADER
         is_reluctant = bool(off_ns) or is_slow
         has_settled = now.monotonic_ns - self._began_ns >= LISTEN_NS  # so peers see each restart
         self._is_fit = has_settled and not is_reluctant
-        self._candidate.defer_campaigns(is_reluctant)
+        self._consensus.defer_campaigns(is_reluctant)
         if self.step_down_if_leap(own.clock_ns):
             return
         if is_leader and off_ns > 0 and self._is_blocked_by_future_block(own, now):
-            self._act(self._candidate.step_down)
+            self._act(self._consensus.step_down)
         elif is_leader and is_reluctant:
             self._act(self._transfer_leadership)
-        elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._clocks.majority_agrees(now):
+        elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._peer_health.majority_agrees(now):
             detail = clock_messages.log_ahead(own.clock_ns, own.log_time_ns)
             self._raise_alarm(AlarmKind.LOG_TIME_AHEAD, detail)
 
     def step_down_if_leap(self, time_ns: int) -> bool:
         """Steps down and returns True if `time_ns` is over a year past the last block."""
-        log_time_ns = self._candidate.tip.min_next_timestamp_ns
+        log_time_ns = self._consensus.tip.min_next_timestamp_ns
         if self._any_clock or not 0 < log_time_ns < time_ns - CLOCK_LEAP_NS:
             return False
         self._raise_alarm(AlarmKind.CLOCK_LEAP, clock_messages.leap(time_ns, log_time_ns))
-        self._act(self._candidate.step_down)
+        self._act(self._consensus.step_down)
         return True
 
     def _check_jump(self) -> None:
         """Raises an alarm for a jump of the clock, unless the log or the peers confirm it."""
         if (clock := self._guarded_clock) and clock.jump_ns():
-            clock.confirm(self._candidate.tip.min_next_timestamp_ns)
+            clock.confirm(self._consensus.tip.min_next_timestamp_ns)
             clock.confirm(self.max_accepted_time_ns())
             if ahead_ns := clock.jump_ns():
                 self._raise_alarm(AlarmKind.WRONG_CLOCK, clock_messages.jump(ahead_ns))
 
     def _is_blocked_by_future_block(self, own: HealthProbe, now: ClockReading) -> bool:
         """Returns whether uncommitted blocks are dated too far ahead for peers to accept."""
-        is_waiting = self._candidate.uncommitted_entries > 0
-        return is_waiting and self._clocks.would_reject_time(own.log_time_ns, now)
+        is_waiting = self._consensus.uncommitted_entries > 0
+        return is_waiting and self._peer_health.would_reject_time(own.log_time_ns, now)
 
     def _transfer_leadership(self, avoid: int = 0) -> None:
-        self._candidate.transfer_leadership(avoid)
+        self._consensus.transfer_leadership(avoid)
 
     def now(self) -> ClockReading:
         return ClockReading(self._clock_ns(), int(self._monotonic_s() * NS_PER_S))
@@ -615,9 +625,9 @@ class LeaderEligibility:
         `about` is the Raft id of the node concerned, or 0 for this node.
         """
         now_s, about = self._monotonic_s(), about or self._raft_id
-        said_s = self._said_s.get((kind, about))
-        if said_s is None or now_s - said_s >= LASTING_ALARM_S:
-            self._said_s[kind, about] = now_s
-            self._alarm(Alarm(kind, about, self._candidate.term, detail))
+        last_alarm_s = self._last_alarm_s.get((kind, about))
+        if last_alarm_s is None or now_s - last_alarm_s >= LASTING_ALARM_S:
+            self._last_alarm_s[kind, about] = now_s
+            self._alarm(Alarm(kind, about, self._consensus.term, detail))
             return True
         return False

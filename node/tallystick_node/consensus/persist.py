@@ -45,7 +45,7 @@ class Persister:
         store: Store,
         metrics: NodeMetrics,
         on_durable: Callable[[int], None],
-        machine: Environment,
+        environment: Environment,
     ) -> None:
         """Creates a persister that calls `on_durable` on the event loop after each group of writes,
         with the number of the group's last `Persist`.
@@ -53,7 +53,7 @@ class Persister:
         self._store = store
         self._metrics = metrics
         self._on_durable = on_durable
-        self._now_s = machine.monotonic_s
+        self._now_s = environment.monotonic_s
         self._waiting: deque[tuple[Persist, int]] = deque()  # each with its size
         self._put_bytes = self._taken_bytes = 0  # the loop updates the first, the writer the second
         self._uncached_bytes = 0
@@ -61,7 +61,7 @@ class Persister:
         self._syncs_s: deque[float] = deque([0.0], maxlen=SYNCS_REMEMBERED)
         self._synced_s = -math.inf
         self._sync_started_s = math.inf
-        self._worker = machine.worker("persist")
+        self._worker = environment.worker("persist")
         self._loop = asyncio.get_running_loop()
 
     @property
@@ -126,7 +126,7 @@ class Persister:
         if not group:
             return
         # Writes without a payload, such as votes, are tiny and never wait for disk space.
-        if size and not self._store.room.has_room(size):
+        if size and not self._store.disk_space.has_room(size):
             self._waiting.extendleft(reversed(group))
             self._worker.post_callback(
                 self._loop.call_later, DISK_CHECK_S, self._worker.put, self._write_group

@@ -108,7 +108,7 @@ class Consensus:
         applied_index: int,
         applied_tip: ChainTip,
         tail: Sequence[LogEntry],
-        patience: Timeouts,
+        timeouts: Timeouts,
     ) -> None:
         """Wraps a new, unused Raft core that was restored from the same log.
 
@@ -117,29 +117,29 @@ class Consensus:
         """
         self._core = core
         self._raft_id = raft_id
-        self._patience = patience
+        self._timeouts = timeouts
         self._chain = ChainTracker(applied_index, core.term_at(applied_index), applied_tip)
         self._chain.extend((entry.index, entry.term, entry.payload) for entry in tail)
         self._uncommitted_bytes = sum(len(entry.payload) for entry in tail)
-        self._inbox = AppendQueue(self._chain, core)
+        self._append_queue = AppendQueue(self._chain, core)
         self._actions: list[Action] = []
         self._writes = PendingWrites(applied_index)
         self._sent = SentEntries()
-        self._candidature = CampaignGuard(core, self._chain, self._writes)
-        self._call: tuple[int, FrameInfo] | None = None
+        self._campaign_guard = CampaignGuard(core, self._chain, self._writes)
+        self._deferred_timeout_now: tuple[int, FrameInfo] | None = None
         self._commit_index = applied_index
         self._applied_index = applied_index
         self._core_role = RaftRole.FOLLOWER
         self._leader_id = 0
-        self._shown = RoleChanged(Role.FOLLOWER, core.status().term, 0)
+        self._reported_role = RoleChanged(Role.FOLLOWER, core.status().term, 0)
         self.role, self.may_propose = Role.FOLLOWER, False
         self._own_first_index: int | None = None
         self._tick_count = 0
-        self._stall = StallDetector(core, raft_id, patience)
-        self._pause = ElectionPause(patience)
+        self._stall = StallDetector(core, raft_id, timeouts)
+        self._pause = ElectionPause(timeouts)
         self._is_reluctant = False
         self.fit_peers = frozenset[int]()
-        self._doubt: StaleReplicaGuard | None = None
+        self._stale_guard: StaleReplicaGuard | None = None
         self._leaderless_tick = 0
         self._last_clock_alarm = (0, 0)
         self._drain_ready()
@@ -148,12 +148,12 @@ class Consensus:
 
     @property
     def term(self) -> int:
-        return self._shown.term
+        return self._reported_role.term
 
     @property
     def leader_id(self) -> int:
         """The Raft id of the current leader, or 0 if unknown."""
-        return self._shown.leader_id
+        return self._reported_role.leader_id
 
     @property
     def tip(self) -> ChainTip:
@@ -206,7 +206,7 @@ class Consensus:
 
     def backlog_bytes(self, peer: int) -> int:
         """Returns the size of the appends from `peer` that are waiting for validation."""
-        return self._inbox.size_bytes(peer)
+        return self._append_queue.size_bytes(peer)
 
     def status(self) -> RaftStatus:
         return self._core.status()
@@ -221,26 +221,28 @@ class Consensus:
     def tick(self) -> None:
         self._tick_count += 1
         has_pause_ended = self._pause.tick(has_leader=self.leader_id != 0)
-        speaks = not self.sits_out_elections
-        may_campaign = speaks and self._candidature.is_allowed(self._doubt, self.log_end)
+        takes_part = not self.sits_out_elections
+        may_campaign = takes_part and self._campaign_guard.is_allowed(
+            self._stale_guard, self.log_end
+        )
         self._core.allow_campaigns(may_campaign)
         # followers keep ticking, so their leader lease expires
-        if speaks or self._core_role != RaftRole.LEADER:
+        if takes_part or self._core_role != RaftRole.LEADER:
             self._core.tick()
         self._drain_ready()
         if has_pause_ended:
-            self._report_role(self._shown.term)
+            self._report_role(self._reported_role.term)
             self._allow_proposals()
         self._check_progress()
 
-    def receive(self, peer: int, frame: bytes, now_ns: int, taken_until_ns: int = 0) -> None:
+    def receive(self, peer: int, frame: bytes, now_ns: int, max_accepted_ns: int = 0) -> None:
         """Handles a frame from an authenticated peer.
 
         Args:
             peer: The sender's Raft id, according to its certificate.
             frame: The unvalidated bytes.
-            now_ns: The local time. Used only for appends, as is `taken_until_ns`.
-            taken_until_ns: The latest block timestamp that the other nodes would accept.
+            now_ns: The local time. Used only for appends, as is `max_accepted_ns`.
+            max_accepted_ns: The latest block timestamp that the other nodes would accept.
         """
         try:
             parsed = RaftCore.peek(frame)
@@ -252,16 +254,20 @@ class Consensus:
             self._actions.append(FrameRejected(peer, "forged", detail))
             return
         kind = parsed.msg_type
-        if kind in LEADER_MESSAGES and self._inbox.is_distrusted(peer, parsed.term):
+        if kind in LEADER_MESSAGES and self._append_queue.is_distrusted(peer, parsed.term):
             return
-        if self._doubt is not None and not may_process(self._doubt, parsed, self.log_end):
+        if self._stale_guard is not None and not may_process(
+            self._stale_guard, parsed, self.log_end
+        ):
             return
         if self._chain.next_change and kind == RaftMessageType.TIMEOUT_NOW:
-            self._call = (peer, parsed)
+            self._deferred_timeout_now = (peer, parsed)
             self._resume_campaigns()
             return
-        if kind == RaftMessageType.APPEND and (parsed.entry_count or self._inbox.is_waiting(peer)):
-            latest_ns = max(now_ns + self._patience.max_clock_ahead_ns, taken_until_ns)
+        if kind == RaftMessageType.APPEND and (
+            parsed.entry_count or self._append_queue.is_waiting(peer)
+        ):
+            latest_ns = max(now_ns + self._timeouts.max_clock_ahead_ns, max_accepted_ns)
             self._receive_append(peer, parse_append(parsed, len(frame), now_ns, latest_ns))
         else:
             if parsed.reject and kind == RaftMessageType.APPEND_RESPONSE:
@@ -272,25 +278,27 @@ class Consensus:
         """Handles an append on the fast path (append_validation_queue.py), or returns False with no
         effect.
         """
-        if peer != self._shown.leader_id or self._doubt is not None:
+        if peer != self._reported_role.leader_id or self._stale_guard is not None:
             return False
-        latest_ns = now_ns + self._patience.max_clock_ahead_ns
-        parsed = self._inbox.fast_path_frame(peer, self._shown.term, frame, latest_ns, passes)
+        latest_ns = now_ns + self._timeouts.max_clock_ahead_ns
+        parsed = self._append_queue.fast_path_frame(
+            peer, self._reported_role.term, frame, latest_ns, passes
+        )
         if parsed is not None:
             self._step(peer, parsed)
         return parsed is not None
 
     def on_validated(self, ticket: int, bad: BadBlock | None) -> None:
         """Handles the result of a `CheckBlocks` action. `bad` is None if all blocks are valid."""
-        origin = self._inbox.ticket_sender(ticket)
+        origin = self._append_queue.ticket_sender(ticket)
         if origin is None:
             return  # the append was dropped meanwhile
         peer, term = origin
         if bad is None:
-            self._inbox.on_validated(ticket)
+            self._append_queue.on_validated(ticket)
             self._drain_appends(peer)
             return
-        self._inbox.distrust(peer, term)
+        self._append_queue.distrust(peer, term)
         self._actions.append(
             Alarm(
                 AlarmKind.BAD_BLOCK,
@@ -375,11 +383,11 @@ class Consensus:
         """Allows campaigns again after a membership change is applied, and acts on any deferred
         TimeoutNow.
         """
-        if self._candidature.is_allowed(self._doubt, self.log_end):
+        if self._campaign_guard.is_allowed(self._stale_guard, self.log_end):
             self._core.allow_campaigns(not self.sits_out_elections)
-            call, self._call = self._call, None
-            if call is not None:
-                self._step(*call)
+            timeout_now, self._deferred_timeout_now = self._deferred_timeout_now, None
+            if timeout_now is not None:
+                self._step(*timeout_now)
 
     def on_fetched(self, low: int, entries: Sequence[LogEntry]) -> None:
         """Supplies the entries that a `FetchEntries` action requested.
@@ -417,8 +425,8 @@ class Consensus:
     def _pick_successor(self, avoid: int = 0, to: int = 0) -> int:
         return pick_successor(self._core.status(), self.fit_peers, avoid, to)
 
-    def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
-        self._doubt = doubt
+    def set_stale_guard(self, stale_guard: StaleReplicaGuard | None) -> None:
+        self._stale_guard = stale_guard
 
     def match_index(self, peer: int) -> int:
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
@@ -439,12 +447,12 @@ class Consensus:
             self._core.nominate(successor)
             self._drain_ready()
         self._pause.start(has_stalled=has_stalled)
-        self._report_role(self._shown.term)
+        self._report_role(self._reported_role.term)
 
     # -- appends ----------------------------------------------------------------------------------
 
     def _receive_append(self, peer: int, append: QueuedAppend) -> None:
-        found = self._inbox.add(peer, append)
+        found = self._append_queue.add(peer, append)
         if isinstance(found, FutureBlock):
             self._alarm_about_clock(peer, found)
         elif found is not None:
@@ -463,7 +471,7 @@ class Consensus:
         """Passes the peer's queued appends to the Raft core, stopping at the first unvalidated
         one.
         """
-        while (item := self._inbox.next(peer)) is not None:
+        while (item := self._append_queue.next(peer)) is not None:
             if isinstance(item, CheckBlocks):
                 self._actions.append(item)
                 return
@@ -485,7 +493,7 @@ class Consensus:
         while (ready := self._core.ready()) is not None:
             self._handle_ready(ready)
             if self._chain.next_change:
-                self._candidature.on_committed(self._core_role)
+                self._campaign_guard.on_committed(self._core_role)
         # The core may need entries fetched even when there is no Ready.
         if self._leader_id == self._raft_id and (wanted := self._core.wanted()):
             self._actions += starmap(FetchEntries, wanted)
@@ -504,8 +512,12 @@ class Consensus:
 
     def _update_role(self, ready: Ready) -> None:
         hard_state, soft_state = ready.hard_state, ready.soft_state
-        term = self._shown.term if hard_state is None else max(self._shown.term, hard_state[0])
-        if soft_state is None and term == self._shown.term:
+        term = (
+            self._reported_role.term
+            if hard_state is None
+            else max(self._reported_role.term, hard_state[0])
+        )
+        if soft_state is None and term == self._reported_role.term:
             return  # only the commit index changed, as on every block
         if soft_state is not None:
             if self._leader_id:
@@ -517,22 +529,22 @@ class Consensus:
         role, leader_id = ROLES[self._core_role], self._leader_id
         if self._is_stepped_down():
             role, leader_id = Role.FOLLOWER, 0
-        shown = RoleChanged(role, term, leader_id)
-        if shown == self._shown:
+        role_change = RoleChanged(role, term, leader_id)
+        if role_change == self._reported_role:
             return
         self._own_first_index = None
         self.role, self.may_propose = role, False
         self._stall.on_role_changed()
-        self._shown = shown
-        self._actions.append(shown)
+        self._reported_role = role_change
+        self._actions.append(role_change)
 
     def _is_stepped_down(self) -> bool:
         return self.sits_out_elections and self._core_role == RaftRole.LEADER
 
     def _send(self, messages: Sequence[tuple[int, bool, bytes]]) -> None:
-        unsaid = self._suppressed_types()
+        suppressed = self._suppressed_types()
         for to, bulk, frame in messages:
-            if frame[MESSAGE_TYPE_OFFSET] not in unsaid:
+            if frame[MESSAGE_TYPE_OFFSET] not in suppressed:
                 trimmed = self._sent.trim(to, frame)
                 self._stall.on_sent(to, len(trimmed))
                 self._actions.append(Send(to, bulk, trimmed))
@@ -543,12 +555,14 @@ class Consensus:
         """
         if self._is_stepped_down():
             return LEADER_MESSAGE_BYTES
-        if self._doubt is not None:
-            unsaid = suppressed_while_stale(self._doubt, self._shown.term, self.log_end)
-            if unsaid:
-                return unsaid
+        if self._stale_guard is not None:
+            suppressed = suppressed_while_stale(
+                self._stale_guard, self._reported_role.term, self.log_end
+            )
+            if suppressed:
+                return suppressed
         waited = self._tick_count - self._leaderless_tick
-        if self._is_reluctant and waited < self._patience.reluctant_ticks:
+        if self._is_reluctant and waited < self._timeouts.reluctant_ticks:
             return PRE_VOTE
         return frozenset()
 
@@ -586,18 +600,18 @@ class Consensus:
             return
         if self._own_first_index is None:
             first_index, term = self._core.term_runs()[-1]
-            if term != self._shown.term:
+            if term != self._reported_role.term:
                 return
             self._own_first_index = first_index
         if self._applied_index >= self._own_first_index:
             self.may_propose = True
-            self._actions.append(MayPropose(self._shown.term))
+            self._actions.append(MayPropose(self._reported_role.term))
 
     def _check_progress(self) -> None:
         """Makes a leader step down if its pending entries have made no progress for too long."""
         if self.role is Role.LEADER and self.uncommitted_entries and self._stall.tick():
             detail = f"no commit progress, with {self.uncommitted_entries} entries pending"
             self._actions.append(
-                Alarm(AlarmKind.STALLED_LEADER, self._raft_id, self._shown.term, detail)
+                Alarm(AlarmKind.STALLED_LEADER, self._raft_id, self._reported_role.term, detail)
             )
             self.step_down(has_stalled=True)

@@ -56,7 +56,7 @@ from tallystick_node.consensus.sent_entries import position_probe
 from tallystick_node.consensus.stale_replica import refresh_marker_forever
 from tallystick_node.consensus.startup import restore_consensus
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, get_status
-from tallystick_node.environment import THIS_MACHINE, Environment, What
+from tallystick_node.environment import THIS_MACHINE, Arguments, Environment
 from tallystick_node.errors import NotLeaderError, ProposalRefusedError, RefusedByPeerError
 from tallystick_node.fatal_errors import ExitCode, exit_if_task_failed, fatal
 from tallystick_node.limits import (
@@ -116,7 +116,7 @@ class Replica:
         applied_tip: ChainTip,
         metrics: NodeMetrics,
         sign_checkpoint: Callable[[int], Awaitable[bytes]],
-        machine: Environment = THIS_MACHINE,
+        environment: Environment = THIS_MACHINE,
         connections: type[Connections] = Connections,
         operators: Operators = NO_OPERATORS,
         is_unapproved_upgrade: Callable[[bytes], bool] = lambda _: True,
@@ -140,48 +140,48 @@ class Replica:
         self._on_committed: tuple[OnCommitted, ...] = ()
         self._on_leading: tuple[OnLeading, ...] = ()
         self._metrics = metrics
-        self._machine = machine
+        self._environment = environment
         self._end_process = end_process
         self._loop = asyncio.get_running_loop()
         self._consensus = restore_consensus(
-            config, membership, store, machine, applied_index=applied_index, applied_tip=applied_tip
+            config,
+            membership,
+            store,
+            environment,
+            applied_index=applied_index,
+            applied_tip=applied_tip,
         )
-        self._halted = self._carrying_out = self._led = False
+        self._halted = self._is_running_actions = self._was_leading = False
         self._room = asyncio.Event()
         self._role_changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self._reads = ReadBatcher(self._request_read_index)
-        self._persist = Persister(store, metrics, self._on_durable, machine)
+        self._read_batcher = ReadBatcher(self._request_read_index)
+        self._persister = Persister(store, metrics, self._on_durable, environment)
         self._checker = BlockChecker(
             identity,
             threads=config.work.threads(processor_count()),
             metrics=metrics,
             on_checked=self._on_checked,
             is_unapproved_upgrade=is_unapproved_upgrade,
-            machine=machine,
+            environment=environment,
         )
-        self._reader = machine.worker("log reader")
-        pace = Throttle(config.work.newcomer_bytes_per_s, machine.monotonic_s)
-        self._old_log = CatchUpReader(
-            store, self._reader, pace, self._on_fetched, self._on_archived
-        )
-        self._alarms = Alarms(
-            config.directory, metrics.replica, clock_ns=machine.clock_ns, off_loop=self._reader.put
-        )
+        self._reader = environment.worker("log reader")
+        self._catch_up_reader = self._make_catch_up_reader()
+        self._alarms = self._make_alarms()
         self.alarm = self._alarms.alarm
         self.request_failed = self._alarms.request_failed
-        self.fitness = self._make_eligibility(identity.absent_peers)
-        self.fitness.change_members(membership)
+        self.eligibility = self._make_eligibility(identity.absent_peers)
+        self.eligibility.change_members(membership)
         self.connections = connections(
             config,
             identity,
             membership,
             store,
-            self.fitness,
+            self.eligibility,
             operators,
             InboundCallbacks(self._deliver, self._wait_for_room),
             self._peer_callbacks(),
-            self.fitness.health_probe,
+            self.eligibility.health_probe,
             sign_checkpoint,
         )
         self._export_indexes()
@@ -190,7 +190,7 @@ class Replica:
         return PeerCallbacks(
             self._on_unreachable,
             self._on_refused,
-            self.fitness.on_removed,
+            self.eligibility.on_removed,
             self._alarms.on_other_epoch,
         )
 
@@ -200,17 +200,31 @@ class Replica:
         gauges.commit_index.set_function(lambda: self._consensus.commit_index)
         gauges.applied_index.set_function(lambda: self._consensus.applied_index)
 
+    def _make_catch_up_reader(self) -> CatchUpReader:
+        throttle = Throttle(self._config.work.newcomer_bytes_per_s, self._environment.monotonic_s)
+        return CatchUpReader(
+            self._store, self._reader, throttle, self._on_fetched, self._on_archived
+        )
+
+    def _make_alarms(self) -> Alarms:
+        return Alarms(
+            self._config.directory,
+            self._metrics.replica,
+            clock_ns=self._environment.clock_ns,
+            off_loop=self._reader.put,
+        )
+
     def _make_eligibility(self, absent: frozenset[int]) -> LeaderEligibility:
         config, membership = self._config, self._membership
         return LeaderEligibility(
             config.raft_id,
             self._consensus,
             PeerHealth(membership.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
-            clock_ns=self._machine.clock_ns,
-            guarded_clock=self._machine.wall_clock,
-            monotonic_s=self._machine.monotonic_s,
-            sync_ns=lambda: self._persist.median_fsync_ns,
-            pending_sync_ns=lambda: self._persist.pending_fsync_ns,
+            clock_ns=self._environment.clock_ns,
+            guarded_clock=self._environment.wall_clock,
+            monotonic_s=self._environment.monotonic_s,
+            sync_ns=lambda: self._persister.median_fsync_ns,
+            pending_sync_ns=lambda: self._persister.pending_fsync_ns,
             act=self._feed_input,
             alarm=self._alarms.alarm,
             lead_with_any_clock=config.raft.lead_with_any_clock,
@@ -219,9 +233,9 @@ class Replica:
             lost=lost_peers(self._store, absent),
             recovery_number=lambda: recovery_number(self._store),
             proved_until=self._store.proved_until,
-            companions=accepting_peers(self._store, config.raft_id),
+            accepting_peers=accepting_peers(self._store, config.raft_id),
             preferred_leader=config.preferred_leader,
-            is_disk_low=lambda: self._store.room.fill >= UsageLevel.LOW,
+            is_disk_low=lambda: self._store.disk_space.fill >= UsageLevel.LOW,
         )
 
     # -- lifecycle -------------------------------------------------------------------------------
@@ -246,16 +260,18 @@ class Replica:
             AddressTakenError: The peer port is in use.
         """
         await self.connections.open()
-        self.fitness.evaluate()
+        self.eligibility.evaluate()
         self._tasks = [
             asyncio.create_task(self._tick_forever(), name="ticks"),
             asyncio.create_task(export_forever(self.status, self._metrics.replica), name="metrics"),
-            asyncio.create_task(self.fitness.run(self.connections.probe_health), name="fitness"),
+            asyncio.create_task(
+                self.eligibility.run(self.connections.probe_health), name="fitness"
+            ),
             asyncio.create_task(
                 refresh_marker_forever(
                     self._config.directory,
                     lambda: self._store.sync_count,
-                    self.fitness.is_known_current,
+                    self.eligibility.is_known_current,
                 ),
                 name="original",
             ),
@@ -297,10 +313,10 @@ class Replica:
             task.remove_done_callback(exit_if_task_failed)
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        self._reads.close()
+        self._read_batcher.close()
         await self.connections.close()
         await self._checker.stop()
-        await self._persist.stop()
+        await self._persister.stop()
         await self._reader.stop()
 
     # -- public interface --------------------------------------------------------------------------
@@ -314,10 +330,10 @@ class Replica:
             NotLeaderError: This node is not the leader, or has not applied its term's first entry.
             ProposalRefusedError: Too much is uncommitted, or a leadership transfer is in progress.
         """
-        if self._halted or self.fitness.step_down_if_leap(tip.min_next_timestamp_ns):
+        if self._halted or self.eligibility.step_down_if_leap(tip.min_next_timestamp_ns):
             raise NotLeaderError(0)
-        if not self.fitness.may_timestamp_blocks():
-            self.fitness.evaluate()
+        if not self.eligibility.may_timestamp_blocks():
+            self.eligibility.evaluate()
             raise ProposalRefusedError("this node's clock is ahead of its peers' clocks")
         try:
             place = self._consensus.propose(block, tip)
@@ -336,7 +352,7 @@ class Replica:
         Raises:
             NoQuorumError: No leader or quorum responded in time.
         """
-        return await self._reads.read_index()
+        return await self._read_batcher.read_index()
 
     def change_members(self, membership: Membership) -> None:
         """Switches to a new membership. Call this before passing the change's log entry to
@@ -347,7 +363,7 @@ class Replica:
             return
         self._membership = membership
         self._peers = membership.others(self._config.raft_id)
-        self.fitness.change_members(membership)
+        self.eligibility.change_members(membership)
         self._feed_input(self._consensus.change_members, membership.voters, membership.learners)
 
     def step_down(self) -> None:
@@ -445,14 +461,14 @@ class Replica:
         return DeliveryResult.TAKEN if self._has_room(peer) else DeliveryResult.FULL
 
     def _receive_append(self, peer: int, frame: bytes) -> None:
-        consensus, now_ns = self._consensus, self._machine.clock_ns()
+        consensus, now_ns = self._consensus, self._environment.clock_ns()
         if len(frame) <= MAX_EMPTY_APPEND_BYTES:
             self._check_for_probe(peer, frame)
-        is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._machine.has_fast_paths
+        is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._environment.has_fast_paths
         if not (
             is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.is_valid)
         ):
-            consensus.receive(peer, frame, now_ns, self.fitness.max_accepted_time_ns())
+            consensus.receive(peer, frame, now_ns, self.eligibility.max_accepted_time_ns())
 
     def _check_for_probe(self, peer: int, frame: bytes) -> None:
         if frame != position_probe(peer, self._config.raft_id, self.term):
@@ -470,7 +486,7 @@ class Replica:
         if frame_bytes <= MAX_EMPTY_APPEND_BYTES:
             return True
         waiting = self._consensus.backlog_bytes(peer) + self._consensus.uncommitted_bytes
-        return self._store.room.has_room(2 * (frame_bytes + waiting))
+        return self._store.disk_space.has_room(2 * (frame_bytes + waiting))
 
     def _can_apply(self, frame: bytes) -> bool:
         """Returns whether the node has the records that an append's new blocks cite."""
@@ -530,7 +546,9 @@ class Replica:
         _log.error("refused by a peer", peer=peer, why=why)
         self._end_process("peers", error, ExitCode.REFUSED)
 
-    def _feed_input(self, step: Callable[[*What], None], *what: *What, peer: int = 0) -> bool:
+    def _feed_input(
+        self, step: Callable[[*Arguments], None], *arguments: *Arguments, peer: int = 0
+    ) -> bool:
         """Feeds one input to the consensus layer and runs the resulting actions.
 
         Returns whether a frame from `peer` was rejected.
@@ -538,7 +556,7 @@ class Replica:
         if self._halted:
             return False
         try:
-            step(*what)
+            step(*arguments)
             return self._run_actions(peer)
         except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal("consensus", error)
@@ -547,17 +565,17 @@ class Replica:
 
     def _run_actions(self, peer: int = 0) -> bool:
         """Runs the pending actions and returns whether a frame from `peer` was rejected."""
-        if self._carrying_out or self._halted:
+        if self._is_running_actions or self._halted:
             return False  # re-entered from a callback: the outer loop continues
         refused = False
-        self._carrying_out = True
+        self._is_running_actions = True
         try:
             while actions := self._consensus.take_actions():
                 for action in actions:
                     refused |= type(action) is FrameRejected and action.peer == peer
                     self._run_action(action)
         finally:
-            self._carrying_out = False
+            self._is_running_actions = False
         return refused
 
     def _run_action(self, action: Action) -> None:
@@ -565,16 +583,18 @@ class Replica:
             case Send():  # class patterns with arguments are several times slower
                 self.connections.send(action.to, action.frame, bulk=action.bulk)
             case Persist():
-                self._persist.put(action, has_sent=self._consensus.role is Role.LEADER)
+                self._persister.put(action, has_sent=self._consensus.role is Role.LEADER)
             case Commit():
                 for callback in self._on_committed:
                     callback(action.entries)
             case CheckBlocks():
                 self._checker.put(action)
             case FetchEntries(peer=peer):
-                self._old_log.fetch(action, is_for_newcomer=peer in self._membership.learners)
+                self._catch_up_reader.fetch(
+                    action, is_for_newcomer=peer in self._membership.learners
+                )
             case ReadReady(index, context):
-                self._reads.complete_round(context, index)
+                self._read_batcher.complete_round(context, index)
             case RoleChanged() | MayPropose() | Alarm() | FrameRejected():
                 self._report(action)
 
@@ -593,13 +613,13 @@ class Replica:
         leads = changed.role is Role.LEADER
         self._metrics.replica.term.set(changed.term)
         self._metrics.replica.leader.set(leads)
-        if leads and not self._led:
+        if leads and not self._was_leading:
             self._metrics.replica.elections.inc()
-        self._led = leads
+        self._was_leading = leads
         _log.info("leadership", leading=leads, term=changed.term, leader=changed.leader_id)
         if not leads:
             self._notify_leadership(leading=False)
-        self._reads.leader_changed()
+        self._read_batcher.leader_changed()
         self._role_changed.set()
 
     def _notify_leadership(self, *, leading: bool) -> None:

@@ -29,7 +29,7 @@ def restore_consensus(
     config: NodeConfig,
     membership: Membership,
     store: Store,
-    machine: Environment,
+    environment: Environment,
     *,
     applied_index: int,
     applied_tip: ChainTip,
@@ -66,8 +66,8 @@ def restore_consensus(
         max_inflight_msgs=settings.max_inflight_messages,
         max_size_per_msg=MAX_SIZE_PER_MESSAGE,
         max_uncommitted_bytes=settings.max_uncommitted_bytes,
-        seed=int.from_bytes(machine.random(8), "little"),
-        nonce=int.from_bytes(machine.random(8), "little"),
+        seed=int.from_bytes(environment.random(8), "little"),
+        nonce=int.from_bytes(environment.random(8), "little"),
     )
     patience = Timeouts(
         max_clock_ahead_ns=settings.max_clock_ahead_ms * _NS_PER_MS,
@@ -84,7 +84,7 @@ def restore_consensus(
         applied_index=applied_index,
         applied_tip=applied_tip,
         tail=tail,
-        patience=patience,
+        timeouts=patience,
     )
 
 

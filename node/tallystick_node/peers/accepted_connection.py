@@ -37,21 +37,21 @@ class AcceptedConnection:
 
     def __init__(
         self,
-        open_lanes: InboundStreams,
-        inlet: InboundCallbacks,
-        vitals: Callable[[], tuple[bytes, bytes]],
+        inbound_streams: InboundStreams,
+        callbacks: InboundCallbacks,
+        health_probe: Callable[[], tuple[bytes, bytes]],
         signed: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Creates the handler for a connection that is about to open.
 
-        `vitals` returns the response to a health probe and its leader preference, both encoded.
-        `signed` returns a signed checkpoint for a tree size.
+        `health_probe` returns the response to a health probe and its leader preference, both
+        encoded. `signed` returns a signed checkpoint for a tree size.
         """
         self.link = DirectConnection(self._on_message)
         self.admitted = asyncio.Event()
-        self._open_lanes = open_lanes
-        self._inlet = inlet
-        self._vitals = vitals
+        self._inbound_streams = inbound_streams
+        self._callbacks = callbacks
+        self._health_probe = health_probe
         self._signed = signed
         self._signing: asyncio.Task[None] | None = None
         self._peer = 0
@@ -67,7 +67,7 @@ class AcceptedConnection:
                     Refusal.BAD_FRAME, "received a frame before the handshake was complete"
                 )
         elif not message:
-            probe, preference = self._vitals()
+            probe, preference = self._health_probe()
             self.link.send(PREFERENCE + preference)
             self.link.send(VITALS_ANSWER + probe)
         elif len(message) == SIZE_BYTES:
@@ -76,9 +76,9 @@ class AcceptedConnection:
                 self._signing = asyncio.get_running_loop().create_task(self._sign(message))
         elif self._awaits_addresses and message.startswith(ADDRESSES):
             self._awaits_addresses = False
-            self._open_lanes.announced(self._peer, message.removeprefix(ADDRESSES))
+            self._inbound_streams.announced(self._peer, message.removeprefix(ADDRESSES))
         else:
-            taken = self._inlet.take(self._peer, message)
+            taken = self._callbacks.take(self._peer, message)
             if taken is DeliveryResult.REFUSED:
                 self._refuse(Refusal.BAD_FRAME, "invalid Raft frame")
             elif taken is DeliveryResult.FULL:
@@ -89,7 +89,7 @@ class AcceptedConnection:
         lane, hello = LANES.get(message[:1]), Hello.decode(message[1:])
         certificate = ssl.DER_cert_to_PEM_cert(self.link.certificate).encode("ascii")
         try:
-            peer = await self._open_lanes.admit(certificate, hello)
+            peer = await self._inbound_streams.admit(certificate, hello)
             if lane is None:
                 raise PeerRefusalError(
                     Refusal.BAD_FRAME, "the peer asked for an unknown stream type"
@@ -98,8 +98,8 @@ class AcceptedConnection:
             self._refuse(error.refusal, error.detail)
             return
         self.admitted.set()
-        self._open_lanes.open(peer, lane, certificate, self.link.close)
-        self.link.send(HELLO + self._open_lanes.hello.encode())
+        self._inbound_streams.open(peer, lane, certificate, self.link.close)
+        self.link.send(HELLO + self._inbound_streams.hello.encode())
         self._peer = peer
         if lane == CONTROL:
             self._awaits_addresses = True
@@ -110,7 +110,7 @@ class AcceptedConnection:
         self.link.send(NOTE_ANSWER + size + note)
 
     async def _wait_for_room(self) -> None:
-        await self._inlet.room(self._peer)
+        await self._callbacks.room(self._peer)
         self.link.resume()
 
     def _start(self, work: Coroutine[None, None, None]) -> None:

@@ -39,19 +39,19 @@ class Connections(Transport):
         store: Store,
         witness: LocalNodeView,
         operators: Operators,
-        inlet: InboundCallbacks,
+        callbacks: InboundCallbacks,
         events: PeerCallbacks,
-        vitals: Callable[[], HealthProbe],
+        health_probe: Callable[[], HealthProbe],
         sign_checkpoint: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Creates the server and the outbound streams without opening them.
 
         `store` keeps the peers' incarnations and supplies entries for their log repairs. `witness`
-        reports which peers are alive. `vitals` answers a health probe, and `sign_checkpoint` a
-        peer's request for a tree size.
+        reports which peers are alive. `health_probe` answers a health probe, and `sign_checkpoint`
+        a peer's request for a tree size.
         """
         self._address = config.listen_peer
-        self._config, self._identity, self._vitals = config, identity, vitals
+        self._config, self._identity, self._health_probe = config, identity, health_probe
         self._membership, self._staying = membership, dict[int, Member]()
         # A membership reported by a peer, with nodes that the local log does not know yet.
         self._learned = (
@@ -61,7 +61,7 @@ class Connections(Transport):
         self._learned_from = 0
         self._reported: dict[int, Membership] = {}  # each peer's own node table
         self._is_closed = False
-        self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
+        self._lineage = lineage = RestoreEpoch(identity, health_probe(), membership, operators)
         pins, certificates = Incarnations(store, identity.absent_peers), TlsContexts(identity)
         self._proofs = Handshakes(identity, membership)
         self._announced = announced = AnnouncedAddresses(config)
@@ -75,18 +75,18 @@ class Connections(Transport):
             events,
             announced.own,
         )
-        self._open_lanes = InboundStreams(
+        self._inbound_streams = InboundStreams(
             (), lineage, pins, self.reconnect_now, self._add_announced, events.other_epoch
         )
         self._recoveries = RecoveryHandler(
-            identity, membership, pins, witness, operators, self._open_lanes.close_stream
+            identity, membership, pins, witness, operators, self._inbound_streams.close_stream
         )
         self._server = PeerServer(
             identity,
             certificates,
             self._proofs,
-            self._open_lanes,
-            inlet,
+            self._inbound_streams,
+            callbacks,
             store.payload,
             self._own_health_probe,
             sign_checkpoint,
@@ -114,7 +114,7 @@ class Connections(Transport):
         leaving = {each: former[each] for each in gone & self._membership.voters}
         if leaving:
             self._staying |= leaving
-            self._await_departure(leaving, self._vitals().last_index)
+            self._await_departure(leaving, self._health_probe().last_index)
         self._membership = membership
         self._reported.clear()  # the next probes report what is still newer
         if self._learned_from in membership.gone:
@@ -124,7 +124,7 @@ class Connections(Transport):
         self._connect()
         self.start()
         for raft_id in gone - leaving.keys():
-            self._open_lanes.close_stream(raft_id)
+            self._inbound_streams.close_stream(raft_id)
 
     @property
     def excluded_by_restore_ns(self) -> int:
@@ -140,10 +140,14 @@ class Connections(Transport):
         log says about a node.
         """
         answer = await super().probe_health(peer)
-        vitals = HealthProbe.decode(answer or b"")
-        if vitals is not None and vitals.nodes and vitals.nodes != self._membership.rows:
+        health_probe = HealthProbe.decode(answer or b"")
+        if (
+            health_probe is not None
+            and health_probe.nodes
+            and health_probe.nodes != self._membership.rows
+        ):
             with suppress(LedgerError, ConfigError):
-                theirs = self._config.membership(self._identity.genesis, vitals.nodes)
+                theirs = self._config.membership(self._identity.genesis, health_probe.nodes)
                 is_news = (
                     theirs.number > self._membership.number and theirs.rows != self._learned.rows
                 )
@@ -167,7 +171,9 @@ class Connections(Transport):
 
     def _own_health_probe(self) -> HealthProbe:
         membership = self._membership
-        return replace(self._vitals(), nodes=membership.rows if any(membership.revision) else b"")
+        return replace(
+            self._health_probe(), nodes=membership.rows if any(membership.revision) else b""
+        )
 
     def _addresses(self, member: Member) -> tuple[str, ...]:
         """Returns the addresses to try for a peer, ending with any that newer node tables list."""
@@ -199,10 +205,10 @@ class Connections(Transport):
         # later tables take precedence
         tables = (self._learned.rows, self._given.rows, membership.rows)
         self._proofs.set_peers((*others.values(), *membership.gone.values()), tables)
-        former = self._open_lanes.raft_id_by_key_hash
-        self._open_lanes.change_members(others.values(), membership.gone)
+        former = self._inbound_streams.raft_id_by_key_hash
+        self._inbound_streams.change_members(others.values(), membership.gone)
         self.change_peers(others.values())
-        if ended := dict(former.items() - self._open_lanes.raft_id_by_key_hash.items()):
+        if ended := dict(former.items() - self._inbound_streams.raft_id_by_key_hash.items()):
             asyncio.get_running_loop().call_later(OLD_KEYS_S, self._retire_keys, ended)
 
     def _retire_keys(self, raft_ids: Mapping[bytes, int]) -> None:
@@ -211,7 +217,7 @@ class Connections(Transport):
         """
         if self._is_closed:
             return
-        self._open_lanes.close_by_keys(raft_ids)
+        self._inbound_streams.close_by_keys(raft_ids)
         self.close_by_keys(raft_ids.values())
         self._announced.forget(raft_ids.values())
         if self._learned_from in raft_ids.values():
@@ -225,12 +231,12 @@ class Connections(Transport):
 
     def _disconnect_removed(self, leaving: Collection[int], index: int) -> None:
         """Disconnects removed voters once their removal is durable and has a signed proof."""
-        if self._vitals().durable_commit_index < index:
+        if self._health_probe().durable_commit_index < index:
             self._await_departure(leaving, index)
             return
         for raft_id in leaving:
             self._staying.pop(raft_id, None)
-            self._open_lanes.close_stream(raft_id)
+            self._inbound_streams.close_stream(raft_id)
         self._connect()
 
     async def close(self) -> None:

@@ -67,7 +67,7 @@ class DirectConnection(asyncio.Protocol):
         """
         self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._on_message = on_message
-        self._cutter = FrameDecoder(most_bytes)
+        self._decoder = FrameDecoder(most_bytes)
         self._transport: SecureTransport | None = None
 
     @property
@@ -82,7 +82,7 @@ class DirectConnection(asyncio.Protocol):
     @property
     def is_receiving(self) -> bool:
         """Whether a message has been partly received."""
-        return self._cutter.is_receiving
+        return self._decoder.is_receiving
 
     def send(self, message: bytes) -> None:
         """Queues a message for sending. Does nothing if the connection is closed."""
@@ -115,11 +115,11 @@ class DirectConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Passes each complete message to the callback, and closes on a framing error."""
-        for message in self._cutter.feed(data):
+        for message in self._decoder.feed(data):
             if self._transport is not None and self._transport.is_closing():
                 return
             self._on_message(message)
-        if self._cutter.is_broken:
+        if self._decoder.is_broken:
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:

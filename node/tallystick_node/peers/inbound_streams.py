@@ -85,7 +85,7 @@ class InboundStreams:
         self._gone: Mapping[int, Member] = {}
         self.change_members(others, {})
         self._warned: set[int] = set()
-        self._lanes: dict[tuple[int, str], _OpenStream] = {}
+        self._streams: dict[tuple[int, str], _OpenStream] = {}
 
     @property
     def raft_id_by_key_hash(self) -> Mapping[bytes, int]:
@@ -140,31 +140,31 @@ class InboundStreams:
 
         `end` is the callback that closes the new stream.
         """
-        former = self._lanes.get((peer, lane))
-        self._lanes[peer, lane] = _OpenStream(transport_identity(certificate_pem), end)
+        former = self._streams.get((peer, lane))
+        self._streams[peer, lane] = _OpenStream(transport_identity(certificate_pem), end)
         if former is not None:
             former.end()
         self._opened(peer)
 
     def is_open(self, peer: int, lane: str, end: Callable[[], object]) -> bool:
         """Returns whether the stream registered with `end` is still the current one."""
-        found = self._lanes.get((peer, lane))
+        found = self._streams.get((peer, lane))
         return found is not None and found.end == end
 
     def close_stream(self, peer: int) -> None:
-        for lane in [each for each in self._lanes if each[0] == peer]:
-            self._lanes.pop(lane).end()
+        for lane in [each for each in self._streams if each[0] == peer]:
+            self._streams.pop(lane).end()
 
     def close_by_keys(self, identities: Collection[bytes]) -> None:
         """Closes the streams that use one of these TLS keys, unless the key is again accepted for
         that peer.
         """
-        for (peer, lane), found in list(self._lanes.items()):
+        for (peer, lane), found in list(self._streams.items()):
             if found.identity in identities and self._raft_ids.get(found.identity) != peer:
-                self._lanes.pop((peer, lane)).end()
+                self._streams.pop((peer, lane)).end()
 
     def close_all(self) -> None:
-        for found in self._lanes.values():
+        for found in self._streams.values():
             found.end()
 
     def identify(self, certificate_pem: bytes) -> int:

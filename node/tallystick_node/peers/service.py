@@ -63,25 +63,26 @@ class PeerServer:
         identity: NodeIdentity,
         certificates: TlsContexts,
         proofs: Handshakes,
-        open_lanes: InboundStreams,
-        inlet: InboundCallbacks,
+        inbound_streams: InboundStreams,
+        callbacks: InboundCallbacks,
         payload_of: Callable[[int], bytes | None],
-        vitals: Callable[[], HealthProbe],
+        health_probe: Callable[[], HealthProbe],
         signed: Callable[[int], Awaitable[bytes]],
         recoveries: RecoveryHandler,
     ) -> None:
         """Creates the server without opening its port.
 
-        `payload_of` returns the payload at a log index, or None past the end of the log. `vitals`
-        answers a health probe, and `signed` returns a signed checkpoint for a tree size.
+        `payload_of` returns the payload at a log index, or None past the end of the log.
+        `health_probe` answers a health probe, and `signed` returns a signed checkpoint for a tree
+        size.
         """
         self._identity = identity
         self._certificates = certificates
         self._proofs = proofs
-        self._open_lanes = open_lanes
-        self._inlet = inlet
+        self._inbound_streams = inbound_streams
+        self._callbacks = callbacks
         self._payload_of = payload_of
-        self._vitals_of = vitals
+        self._vitals_of = health_probe
         self._signed = signed
         self._recoveries = recoveries
         self._server: aio.Server | None = None
@@ -119,14 +120,16 @@ class PeerServer:
 
     async def stop(self) -> None:
         """Closes all inbound streams and stops listening."""
-        self._open_lanes.close_all()
+        self._inbound_streams.close_all()
         if self._port is not None:
             await self._port.stop()
         if self._server is not None:
             await self._server.stop(grace=None)
 
     def _make_connection(self) -> AcceptedConnection:
-        return AcceptedConnection(self._open_lanes, self._inlet, self._encode_probe, self._signed)
+        return AcceptedConnection(
+            self._inbound_streams, self._callbacks, self._encode_probe, self._signed
+        )
 
     async def _serve_bulk(self, _requests: object, context: Context) -> bytes:
         return await self._read(BULK, context)
@@ -176,7 +179,7 @@ class PeerServer:
     async def _recover(self, request: bytes, context: Context) -> bytes:
         """Handles Recover, which checks the caller's certificate but not its incarnation."""
         try:
-            peer = self._open_lanes.identify(_caller_certificate(context))
+            peer = self._inbound_streams.identify(_caller_certificate(context))
             return await self._recoveries.handle_request(peer, request)
         except PeerRefusalError as error:
             await _refuse(context, error.refusal, error.detail)
@@ -189,11 +192,11 @@ class PeerServer:
         # gRPC would try to send them again with the status, and the status would be lost.
         reading = asyncio.create_task(self._deliver_frames(peer, context))
         try:
-            self._open_lanes.open(peer, lane, _caller_certificate(context), reading.cancel)
-            await context.send_initial_metadata(self._open_lanes.hello.metadata())
+            self._inbound_streams.open(peer, lane, _caller_certificate(context), reading.cancel)
+            await context.send_initial_metadata(self._inbound_streams.hello.metadata())
             is_valid = await reading
         except asyncio.CancelledError:
-            if self._open_lanes.is_open(peer, lane, reading.cancel):
+            if self._inbound_streams.is_open(peer, lane, reading.cancel):
                 raise
             # Otherwise gRPC would not notify the sender, and a live peer would write to a dead
             # stream forever. The abort makes it reconnect.
@@ -208,18 +211,18 @@ class PeerServer:
         """Delivers frames until the stream ends. Returns False at the first invalid frame."""
         # Explicit reads are a fifth faster than iterating (measured).
         while (frame := await _next_frame(context)) is not None:
-            taken = self._inlet.take(peer, frame)
+            taken = self._callbacks.take(peer, frame)
             if taken is DeliveryResult.REFUSED:
                 return False
             if taken is DeliveryResult.FULL:
-                await self._inlet.room(peer)
+                await self._callbacks.room(peer)
         return True
 
     async def _authenticate(self, context: Context) -> int:
         """Authenticates a call and returns the peer's Raft id, or aborts the call."""
         hello = Hello.read(context.invocation_metadata())
         try:
-            return await self._open_lanes.admit(_caller_certificate(context), hello)
+            return await self._inbound_streams.admit(_caller_certificate(context), hello)
         except PeerRefusalError as error:
             await _refuse(context, error.refusal, error.detail)
 

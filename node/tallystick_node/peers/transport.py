@@ -105,13 +105,13 @@ class Transport:
     ) -> None:
         """Creates no streams yet. `addresses_of` lists the addresses to try for a peer."""
         self._shared = (identity, certificates, proofs, lineage, pins, events, announcement)
-        self._lanes: dict[tuple[int, bool], PeerStream] = {}
+        self._streams: dict[tuple[int, bool], PeerStream] = {}
         self._tasks: dict[PeerStream, asyncio.Task[None]] = {}
         self._addresses_of = addresses_of
 
     def start(self) -> None:
         """Starts connecting the streams that are not running yet."""
-        for lane in self._lanes.values():
+        for lane in self._streams.values():
             if lane not in self._tasks:
                 task = asyncio.create_task(lane.run(), name=f"peer {lane.peer} {lane.name}")
                 task.add_done_callback(exit_if_task_failed)
@@ -138,9 +138,9 @@ class Transport:
         self._close_matching(lambda lane: lane.peer in raft_ids and lane.is_outdated)
 
     def _close_matching(self, is_meant: Callable[["PeerStream"], bool]) -> None:
-        for place, lane in list(self._lanes.items()):
+        for place, lane in list(self._streams.items()):
             if is_meant(lane):
-                del self._lanes[place]
+                del self._streams[place]
                 if lane in self._tasks:
                     self._tasks.pop(lane).cancel()
 
@@ -149,17 +149,17 @@ class Transport:
         for lane, limit in ((b"B", MAX_BULK_QUEUE_BYTES), (b"C", MAX_CONTROL_QUEUE_BYTES)):
             for peer in peers:
                 place, addresses = (peer.raft_id, lane == b"B"), self._addresses_of(peer)
-                if addresses and place not in self._lanes:
-                    self._lanes[place] = PeerStream(
+                if addresses and place not in self._streams:
+                    self._streams[place] = PeerStream(
                         peer.raft_id, lane, addresses, limit, *self._shared
                     )
-                if place in self._lanes:
-                    self._lanes[place].addresses = addresses or self._lanes[place].addresses
-                    self._lanes[place].set_expected_keys(peer)
+                if place in self._streams:
+                    self._streams[place].addresses = addresses or self._streams[place].addresses
+                    self._streams[place].set_expected_keys(peer)
 
     def send(self, to: int, frame: bytes, *, bulk: bool) -> None:
         """Sends a frame without blocking, or drops it if the stream is closed or full."""
-        lane = self._lanes.get((to, bulk))
+        lane = self._streams.get((to, bulk))
         if lane is not None:
             lane.send(frame)
 
@@ -169,18 +169,18 @@ class Transport:
         Redials both streams to a silent peer. A suspended process, or a NAT that has lost its
         state, leaves TCP connections open.
         """
-        lane = self._lanes.get((peer, False))
+        lane = self._streams.get((peer, False))
         if lane is not None and lane.is_silent:
-            for stream in self._lanes.values():
+            for stream in self._streams.values():
                 if stream.peer == peer:
                     stream.redial()
         answer = None if lane is None else await lane.probe_health()
         # The peer's keys may have been replaced in the meantime.
-        return answer if self._lanes.get((peer, False)) is lane else None
+        return answer if self._streams.get((peer, False)) is lane else None
 
     async def request_checkpoint(self, peer: int, size: int) -> bytes | None:
         """Requests a peer's signed checkpoint for a tree size; None on failure."""
-        lane = self._lanes.get((peer, False))
+        lane = self._streams.get((peer, False))
         with suppress(TimeoutError):
             async with asyncio.timeout(NOTE_TIMEOUT_S):
                 return None if lane is None else await lane.request_checkpoint(size)
@@ -189,17 +189,17 @@ class Transport:
     def reconnect_now(self, peer: int) -> None:
         """Skips the reconnect backoff, because `peer` has just connected to this node."""
         for bulk in (True, False):
-            if lane := self._lanes.get((peer, bulk)):
-                lane.has_called.set()
+            if lane := self._streams.get((peer, bulk)):
+                lane.has_connected.set()
 
     def is_connected(self, peer: int) -> bool:
         """Returns whether both streams to `peer` are open."""
-        lanes = [self._lanes.get((peer, bulk)) for bulk in (True, False)]
+        lanes = [self._streams.get((peer, bulk)) for bulk in (True, False)]
         return all(lane is not None and lane.is_open for lane in lanes)
 
     def last_address(self, peer: int) -> str:
         """Returns the address at which `peer` was last reached, or "" if it never was."""
-        lane = self._lanes.get((peer, False))
+        lane = self._streams.get((peer, False))
         return "" if lane is None else lane.connected_to
 
 
@@ -209,7 +209,7 @@ class PeerStream:
     Attributes:
         addresses: The addresses to try, in order of preference.
         connected_to: The address of the latest successful connection, which is tried first.
-        has_called: Set if the peer has connected to this node since the last attempt.
+        has_connected: Set if the peer has connected to this node since the last attempt.
     """
 
     def __init__(
@@ -241,30 +241,30 @@ class PeerStream:
         self._pins = pins
         self._events = events
         self._announcement = announcement
-        self._way: OutboundConnection | GrpcStream | None = None
+        self._connection: OutboundConnection | GrpcStream | None = None
         self._listed: frozenset[bytes] | None = None  # None accepts any key
         self._warned: dict[str, str] = {}  # the latest reason, by address
         self._closed_s = time.monotonic()
         self._pause_s = RECONNECT_FIRST_S
-        self.has_called = asyncio.Event()
+        self.has_connected = asyncio.Event()
 
     @property
     def is_open(self) -> bool:
-        return self._way is not None
+        return self._connection is not None
 
     @property
     def is_outdated(self) -> bool:
         """Whether the open connection uses a key that the peer no longer has."""
-        return self._way is not None and not self._has_expected_key(self._way)
+        return self._connection is not None and not self._has_expected_key(self._connection)
 
     @property
     def is_silent(self) -> bool:
-        return isinstance(self._way, OutboundConnection) and self._way.is_silent
+        return isinstance(self._connection, OutboundConnection) and self._connection.is_silent
 
     def redial(self) -> None:
         """Closes a direct connection, so that `run` opens another. gRPC has its own keepalive."""
-        if isinstance(self._way, OutboundConnection):
-            self._way.close()
+        if isinstance(self._connection, OutboundConnection):
+            self._connection.close()
 
     def set_expected_keys(self, peer: Member) -> None:
         """Sets the TLS keys that the peer must present from the next connection on."""
@@ -275,21 +275,28 @@ class PeerStream:
 
     def send(self, frame: bytes) -> None:
         """Sends a frame, or reports it lost if the stream is closed or full."""
-        if self._way is None or self._way.waiting_bytes + len(frame) > self._limit_bytes:
+        if (
+            self._connection is None
+            or self._connection.waiting_bytes + len(frame) > self._limit_bytes
+        ):
             self._on_disconnected()
         else:
-            self._way.send(frame)
+            self._connection.send(frame)
 
     async def probe_health(self) -> bytes | None:
         """Sends a health probe over the authenticated stream. Returns None if it is closed."""
-        return None if self._way is None else await self._way.probe_health()
+        return None if self._connection is None else await self._connection.probe_health()
 
     async def request_checkpoint(self, size: int) -> bytes | None:
         """Requests a signed checkpoint. Returns None if the peer is connected over gRPC, since
         release 0.1 never needs such a request.
         """
-        way = self._way
-        return await way.request_checkpoint(size) if isinstance(way, OutboundConnection) else None
+        connection = self._connection
+        return (
+            await connection.request_checkpoint(size)
+            if isinstance(connection, OutboundConnection)
+            else None
+        )
 
     async def run(self) -> None:
         """Connects and reconnects until cancelled."""
@@ -308,8 +315,8 @@ class PeerStream:
                     break
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._pause_s):
-                    await self.has_called.wait()
-            self.has_called.clear()
+                    await self.has_connected.wait()
+            self.has_connected.clear()
             self._pause_s = min(2 * self._pause_s, RECONNECT_LONGEST_S)
 
     async def _serve(self) -> None:
@@ -357,11 +364,11 @@ class PeerStream:
             await stream.close()
         return link
 
-    def _has_expected_key(self, way: OutboundConnection | GrpcStream) -> bool:
-        return self._listed is None or way.identity in self._listed
+    def _has_expected_key(self, connection: OutboundConnection | GrpcStream) -> bool:
+        return self._listed is None or connection.identity in self._listed
 
     async def _exchange_hello(
-        self, way: OutboundConnection | GrpcStream, greeting: Awaitable[Hello | None]
+        self, connection: OutboundConnection | GrpcStream, greeting: Awaitable[Hello | None]
     ) -> None:
         """Exchanges hellos and verifies the peer's key and identity."""
         async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
@@ -372,10 +379,10 @@ class PeerStream:
                 is_recorded = self.address == self.addresses[0]
                 if (
                     error.refusal == Refusal.UNKNOWN_PEER and is_recorded
-                ) or self._has_expected_key(way):
+                ) or self._has_expected_key(connection):
                     raise
                 raise _PeerMismatchError(_OTHER_KEY) from error
-            if not self._has_expected_key(way):
+            if not self._has_expected_key(connection):
                 raise _PeerMismatchError(_OTHER_KEY)
             await self._check(hello)
 
@@ -393,22 +400,22 @@ class PeerStream:
                 "wiped or recreated"
             )
 
-    async def _use_connection(self, way: OutboundConnection | GrpcStream) -> None:
+    async def _use_connection(self, connection: OutboundConnection | GrpcStream) -> None:
         if self.address not in {self.addresses[0], self.connected_to}:
             _log.warning(
                 "the peer is not at its recorded address", peer=self.peer, using=self.address
             )
-        self._way, self.connected_to = way, self.address
+        self._connection, self.connected_to = connection, self.address
         self._warned.clear()
         self._pause_s = RECONNECT_FIRST_S
         try:
-            await way.run_until_closed()
+            await connection.run_until_closed()
         except Exception as error:
             _log.info("connection lost", peer=self.peer, lane=self.name, why=str(error))
             raise
         finally:
-            self.has_called.clear()
-            self._way = None
+            self.has_connected.clear()
+            self._connection = None
             self._closed_s = time.monotonic()
             self._on_disconnected()
 

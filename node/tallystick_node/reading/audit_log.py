@@ -46,7 +46,7 @@ class AuditLog:
     """
 
     def __init__(
-        self, path: Path, has_room: Callable[[], bool], machine: Environment = THIS_MACHINE
+        self, path: Path, has_room: Callable[[], bool], environment: Environment = THIS_MACHINE
     ) -> None:
         """Opens or creates the file at `path` in the background.
 
@@ -59,7 +59,7 @@ class AuditLog:
         self._file: AuditLogFile | None = None
         self._trouble = ""  # the reason that writes are failing, if any
         self._loop = asyncio.get_running_loop()
-        self._worker = machine.worker("read trail")
+        self._worker = environment.worker("read trail")
         self._worker.put(self._write)  # creates the file: the log is complete from now on
 
     def append(self, read: AuditRead) -> None:

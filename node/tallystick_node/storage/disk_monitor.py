@@ -45,11 +45,11 @@ class DiskMonitor:
         self._on_full = on_full
         self._clock_s = clock_s
         self._said = UsageLevel.AMPLE
-        self.is_full = store.room.measure() >= UsageLevel.FULL
+        self.is_full = store.disk_space.measure() >= UsageLevel.FULL
         self.trend = DiskTrend()
         metrics.register_gauge("disk_seconds_left", lambda: self.trend.forecast.left_s)
         metrics.register_gauge("disk_filling", lambda: self.trend.forecast.is_urgent)
-        metrics.register_gauge("disk_free_bytes", lambda: store.room.free_bytes)
+        metrics.register_gauge("disk_free_bytes", lambda: store.disk_space.free_bytes)
         metrics.register_gauge("disk_full", lambda: self.is_full)
 
     async def run(self) -> None:
@@ -59,20 +59,20 @@ class DiskMonitor:
 
     async def check_space(self) -> None:
         """Measures free space, resizes the reserve file, and reports a full disk."""
-        room = self._store.room
-        before_bytes = room.free_bytes
-        fill = room.measure()
-        self.trend.add(self._clock_s(), room.free_bytes, room.margin_bytes)
-        lost_bytes = max(0, before_bytes - room.free_bytes)
+        disk_space = self._store.disk_space
+        before_bytes = disk_space.free_bytes
+        fill = disk_space.measure()
+        self.trend.add(self._clock_s(), disk_space.free_bytes, disk_space.margin_bytes)
+        lost_bytes = max(0, before_bytes - disk_space.free_bytes)
         if fill >= UsageLevel.FULL and self._store.unwritten_bytes() > RESERVE_STEP_BYTES:
             fill = await self._flush_memtables(lost_bytes)
         self.is_full = fill >= UsageLevel.FULL
         self._log_usage_level(fill)
         if fill is UsageLevel.OUT:
             if lost_bytes < RESERVE_STEP_BYTES:  # otherwise another program would consume it too
-                room.release_reserve()
+                disk_space.release_reserve()
         elif not self.is_full:
-            await asyncio.to_thread(room.grow_reserve)
+            await asyncio.to_thread(disk_space.grow_reserve)
         if self.is_full:
             self._on_full(fill is not UsageLevel.OUT)
 
@@ -83,17 +83,21 @@ class DiskMonitor:
         another program is filling the disk, and uses the reserve if necessary. `lost_bytes` is the
         space consumed since the last check, a rate that is assumed to continue.
         """
-        room = self._store.room
+        disk_space = self._store.disk_space
         needed_bytes = self._store.unwritten_bytes() + _FLUSH_CHECK_INTERVALS * lost_bytes
-        if room.free_bytes < needed_bytes <= room.free_bytes + room.reserve_bytes():
-            room.release_reserve()
-            room.measure()
-        if room.free_bytes >= needed_bytes:
+        if (
+            disk_space.free_bytes
+            < needed_bytes
+            <= disk_space.free_bytes + disk_space.reserve_bytes()
+        ):
+            disk_space.release_reserve()
+            disk_space.measure()
+        if disk_space.free_bytes >= needed_bytes:
             await asyncio.to_thread(self._store.flush_memtables)
-        return room.measure()
+        return disk_space.measure()
 
     def _log_usage_level(self, fill: UsageLevel) -> None:
-        free_mib = self._store.room.free_bytes >> 20
+        free_mib = self._store.disk_space.free_bytes >> 20
         if fill > self._said:
             (_log.error if self.is_full else _log.warning)(_EVENTS[fill], free_mib=free_mib)
         elif self._said >= UsageLevel.FULL > fill:

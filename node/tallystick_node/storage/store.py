@@ -89,7 +89,7 @@ class Store(WholeLog, HistoryRows):
     or sync terminates the process.
 
     Attributes:
-        room: Tracks the free disk space.
+        disk_space: Tracks the free disk space.
         turn: This node's slot for staggered large writes, below `WRITE_TURNS`.
     """
 
@@ -98,7 +98,7 @@ class Store(WholeLog, HistoryRows):
         database: Database,
         mark: SyncMark,
         checkpoints: Snapshots,
-        room: DiskSpace,
+        disk_space: DiskSpace,
         state: StateRow,
         sealed: SealedLog,
         runs: tuple[tuple[int, int], ...],
@@ -108,7 +108,7 @@ class Store(WholeLog, HistoryRows):
         HistoryRows.__init__(self, database)
         self._checkpoints = checkpoints
         self._recovered = RecoveredState(state.hard_state, runs, state.last_index)
-        self.room = room
+        self.disk_space = disk_space
         self.turn = turn
 
     @classmethod
@@ -180,8 +180,8 @@ class Store(WholeLog, HistoryRows):
             state = _read_state(rows, mark, sealed.row)
             runs = check_log(rows, state, sealed.row)
             checkpoints = Snapshots(directory / _CHECKPOINTS)
-            room = DiskSpace(directory, rows.unwritten_bytes)
-            store = cls(rows, mark, checkpoints, room, state, sealed, runs, turn)
+            disk_space = DiskSpace(directory, rows.unwritten_bytes)
+            store = cls(rows, mark, checkpoints, disk_space, state, sealed, runs, turn)
             if must_rebuild(directory):
                 store.reset_history()
                 rows.sync()
@@ -277,7 +277,7 @@ class Store(WholeLog, HistoryRows):
         does not rewrite earlier derived rows. A crash leaves the older snapshots intact, and a
         skipped snapshot only lengthens the next replay. A write failure is fatal.
         """
-        if not self.room.has_room(len(state)):
+        if not self.disk_space.has_room(len(state)):
             _log.warning("snapshot skipped: the disk is full", needs_bytes=len(state))
             return
         try:

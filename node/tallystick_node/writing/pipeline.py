@@ -62,7 +62,7 @@ from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
 from tallystick_node.writing.old_corrections import OldCorrections, submit_others
 from tallystick_node.writing.pending_upgrade import PendingUpgrade
-from tallystick_node.writing.quota_enforcement import Budget, find_payer
+from tallystick_node.writing.quota_enforcement import WriteQuota, find_payer
 from tallystick_node.writing.responder import Responder
 from tallystick_node.writing.responses import (
     NOTHING_ORDERED,
@@ -113,17 +113,17 @@ class Pipeline:
     Attributes:
         proposer: The replica that blocks are proposed to.
         verifier: Admits messages and verifies their signatures.
-        originals: Looks up the original results of resubmitted envelopes.
+        duplicate_lookup: Looks up the original results of resubmitted envelopes.
         metrics: Latency histograms for each phase.
         clock_ns: Returns the later of the wall clock and log time.
         leader_hint: Returns the leader's id and address.
         connections: The client connections' quotas and reputations.
-        gives_way: Called with the time of an id that is in this node's future. Returns whether the
-            node is transferring leadership because its peers would accept the id.
+        yields_leadership: Called with the time of an id that is in this node's future. Returns
+            whether the node is transferring leadership because its peers would accept the id.
         clock_jump_left_ms: Called with the time of an id. Returns how long the node will ignore a
             jump of its clock to that time, or 0.
         storage_full: Returns whether the disk is too full for new writes.
-        budget: The per-principal log quota, or None for no quota.
+        write_quota: The per-principal log quota, or None for no quota.
         all_know_rules: Returns whether all nodes support a rules version.
         old_corrections: Finds corrections to refuse, if nodes may delete old log.
         on_failure: Called with the error that made a request fail.
@@ -131,15 +131,15 @@ class Pipeline:
 
     proposer: Proposer
     verifier: Verifier
-    originals: Lookups
+    duplicate_lookup: Lookups
     metrics: WritePathMetrics
     clock_ns: Callable[[], int]
     leader_hint: Callable[[], LeaderHint | None]
     connections: ConnectionTable = field(default_factory=ConnectionTable)
-    gives_way: Callable[[int], bool] = lambda _: False
+    yields_leadership: Callable[[int], bool] = lambda _: False
     clock_jump_left_ms: Callable[[int], int] = lambda _: 0
     storage_full: Callable[[], bool] = lambda: False
-    budget: Budget | None = None
+    write_quota: WriteQuota | None = None
     all_know_rules: Callable[[int], bool] = lambda _: False
     old_corrections: OldCorrections | None = None
     on_failure: Callable[[BaseException], None] = lambda _: None
@@ -158,7 +158,7 @@ class Pipeline:
         self._wake = asyncio.Event()
         self._latest_valid_until_ns = 0
         self._responder = Responder(
-            originals=self.originals,
+            duplicate_lookup=self.duplicate_lookup,
             log_time_ns=lambda: self.proposer.tip.min_next_timestamp_ns,
             clock_ns=self.clock_ns,
             leader_hint=self.leader_hint,
@@ -283,26 +283,28 @@ class Pipeline:
 
     async def _verify_next(self) -> None:
         """Verifies one batch of messages and proposes what is ready."""
-        standing, batch = next_batch(self._waiting, self.connections)
+        reputation, batch = next_batch(self._waiting, self.connections)
         if batch:  # otherwise their clients disconnected, but other messages may be ready
             started_s = self._loop.time()
-            await self._verify(standing, batch)
+            await self._verify(reputation, batch)
             self.metrics.verify.observe(self._loop.time() - started_s)
         self._propose_blocks()
 
-    async def _verify(self, standing: Reputation, batch: list[Submission]) -> None:
+    async def _verify(self, reputation: Reputation, batch: list[Submission]) -> None:
         now_ns = self.clock_ns()
         for submission in batch:
             submission.admitted_ns = now_ns
         try:
-            if standing is Reputation.BARRED:
+            if reputation is Reputation.BARRED:
                 # It was queued before its connection was blocked.
                 self._responder.refuse(batch[0], Code.OVERLOADED)
-            elif standing is Reputation.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
+            elif (
+                reputation is Reputation.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES
+            ):
                 await self._verify_untrusted(batch[0], now_ns)
             else:
                 # Not inline with a backlog, where such batches would starve the event loop.
-                is_quiet = standing is Reputation.KNOWN and not self._waiting
+                is_quiet = reputation is Reputation.KNOWN and not self._waiting
                 messages = [submission.message for submission in batch]
                 admission = await self.verifier.check_batch(messages, now_ns, is_quiet=is_quiet)
                 for position, submission in enumerate(batch):
@@ -312,7 +314,7 @@ class Pipeline:
                 self._responder.fail(batch[0], error)
             else:  # only the message that caused it may fail
                 for submission in batch:
-                    await self._verify(standing, [submission])
+                    await self._verify(reputation, [submission])
 
     async def _verify_untrusted(self, submission: Submission, now_ns: int) -> None:
         """Verifies a large message from a new connection, sampling its signatures first."""
@@ -332,7 +334,7 @@ class Pipeline:
     def _is_ready(self, submission: Submission, admission: Admission, position: int) -> bool:
         """Returns whether a verified message should go into a block. If not, responds to it."""
         submission.storage_full = bool(submission.connection) and self.storage_full()
-        find_payer(submission, admission, position, self.budget)
+        find_payer(submission, admission, position, self.write_quota)
         ordered = admission.ok_count(position)
         if submission.connection:
             if bad := count_bad_signatures(admission.codes(position)):
@@ -342,7 +344,7 @@ class Pipeline:
         if submission.reply.done():
             return False
         future_ns = future_id_time_ns(admission, position) if submission.connection else 0
-        if future_ns and self.gives_way(future_ns):
+        if future_ns and self.yields_leadership(future_ns):
             # None of it was ordered, so the client can resend all of it to the next leader.
             submission.reply.set_result(reject_message(submission.message, Code.NOT_LEADER))
             return False

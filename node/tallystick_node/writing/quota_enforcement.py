@@ -14,7 +14,7 @@ _CODE_BYTES: Final = 2
 _SIGNER: Final = HEADER.slice_of("signer")
 
 
-class Budget(Protocol):
+class WriteQuota(Protocol):
     def payers_over_quota(self, admission: Admission, position: int) -> list[tuple[bytes, int]]:
         """Returns each principal whose bytes in a message exceed its quota, with those bytes."""
 
@@ -26,7 +26,7 @@ class Budget(Protocol):
 
 
 def find_payer(
-    submission: Submission, admission: Admission, position: int, budget: Budget | None
+    submission: Submission, admission: Admission, position: int, write_quota: WriteQuota | None
 ) -> None:
     """Sets the principal that a submission counts against, and rejects envelopes from principals
     over quota.
@@ -37,11 +37,13 @@ def find_payer(
         for principal, _ in admission.payers(position):
             admission.turn_away(position, principal)
             submission.retry_after_ms = FULL_RETRY_MS
-    elif budget is not None and submission.connection:
-        for principal, size in budget.payers_over_quota(admission, position):
+    elif write_quota is not None and submission.connection:
+        for principal, size in write_quota.payers_over_quota(admission, position):
             is_single = len(admission.codes(position)) == _CODE_BYTES
             key = admission.envelope(position, 0)[_SIGNER] if is_single else b""
-            if wait_ms := min(math.ceil(1000 * budget.wait_s(principal, size, key)), _MAX_WAIT_MS):
+            if wait_ms := min(
+                math.ceil(1000 * write_quota.wait_s(principal, size, key)), _MAX_WAIT_MS
+            ):
                 admission.turn_away(position, principal)
                 submission.retry_after_ms = max(submission.retry_after_ms, wait_ms)
     submission.payer = admission.main_payer(position) or NOBODY

@@ -31,14 +31,14 @@ class Responder:
     """Responds to submissions. Call all methods on the event loop.
 
     Attributes:
-        originals: Looks up the original results of resubmitted envelopes.
+        duplicate_lookup: Looks up the original results of resubmitted envelopes.
         log_time_ns: Returns the earliest timestamp for the next block.
         clock_ns: Returns the later of the wall clock and log time.
         leader_hint: Returns the leader's id and address.
         on_failure: Called with the error that made a request fail.
     """
 
-    originals: Lookups
+    duplicate_lookup: Lookups
     log_time_ns: Callable[[], int]
     clock_ns: Callable[[], int]
     leader_hint: Callable[[], LeaderHint | None]
@@ -55,17 +55,17 @@ class Responder:
         for submission in submissions:
             next_envelope = envelope + submission.ordered_envelopes
             next_record = record + submission.ordered_records
-            share = BlockSlice(
+            block_slice = BlockSlice(
                 outcomes[envelope * OUTCOME.size : next_envelope * OUTCOME.size],
                 b""
                 if applied.plain
                 else results[record * RESULT_BYTES : next_record * RESULT_BYTES],
                 applied.envelopes[envelope * ROW_BYTES : next_envelope * ROW_BYTES],
             )
-            self._respond(submission, share)
+            self._respond(submission, block_slice)
             envelope, record = next_envelope, next_record
 
-    def _respond(self, submission: Submission, share: BlockSlice) -> None:
+    def _respond(self, submission: Submission, block_slice: BlockSlice) -> None:
         """Responds to a submission, immediately if all its envelopes were executed."""
         if submission.reply.done():
             return
@@ -75,21 +75,26 @@ class Responder:
             len(admission.codes(submission.position)) == 2 * count
         )
         # Checks the low code byte of all outcomes at once. Zero means "executed now".
-        executed = share.outcomes[0 :: OUTCOME.size].count(0) == count
+        executed = block_slice.outcomes[0 :: OUTCOME.size].count(0) == count
         if all_ordered and executed:
-            plain = share.results.count(0) == len(share.results)
+            plain = block_slice.results.count(0) == len(block_slice.results)
             submission.reply.set_result(
-                SubmitResponse(share.outcomes, b"" if plain else share.results)
+                SubmitResponse(block_slice.outcomes, b"" if plain else block_slice.results)
             )
             if submission.on_executed is not None:
                 submission.on_executed()
             return
-        self.respond_later(submission, share)
+        self.respond_later(submission, block_slice)
 
-    def respond_later(self, submission: Submission, share: BlockSlice) -> None:
+    def respond_later(self, submission: Submission, block_slice: BlockSlice) -> None:
         """Responds to a message with a mix of executed, duplicate and rejected envelopes."""
         if submission.admission is not None:
-            arguments = submission.admission, submission.position, share, self.originals
+            arguments = (
+                submission.admission,
+                submission.position,
+                block_slice,
+                self.duplicate_lookup,
+            )
             self.respond_with(submission, partial(build_mixed_response, *arguments))
 
     def respond_with(
@@ -106,7 +111,7 @@ class Responder:
         if submission.reply.done():
             return
         try:
-            answer = await build()
+            response = await build()
         except BaseException as error:
             if not is_failure(error):
                 raise
@@ -114,18 +119,18 @@ class Responder:
             self.fail(submission, error)
             return
         log_time_ns = self.log_time_ns()
-        if Code.TOO_LATE in answer.outcomes[0 :: OUTCOME.size] and log_time_ns >= self.clock_ns():
-            answer = replace(answer, log_time_ns=log_time_ns)
+        if Code.TOO_LATE in response.outcomes[0 :: OUTCOME.size] and log_time_ns >= self.clock_ns():
+            response = replace(response, log_time_ns=log_time_ns)
         if submission.clock_jump_left_ms:
-            answer = replace(answer, clock_jump_left_ms=submission.clock_jump_left_ms)
+            response = replace(response, clock_jump_left_ms=submission.clock_jump_left_ms)
         if submission.retry_after_ms:
-            answer = replace(
-                answer,
+            response = replace(
+                response,
                 retry_after_ms=submission.retry_after_ms,
                 storage_full=submission.storage_full,
             )
         if not submission.reply.done():
-            submission.reply.set_result(answer)
+            submission.reply.set_result(response)
 
     def fail(self, submission: Submission, error: BaseException) -> None:
         self.on_failure(error)

@@ -14,7 +14,7 @@ def next_batch(
     Small messages from new connections share a batch. A large one, or any message from a
     suspect connection, is verified alone.
     """
-    standing, batch = Reputation.KNOWN, list[Submission]()
+    reputation, batch = Reputation.KNOWN, list[Submission]()
     room = MAX_VERIFY_BATCH_BYTES
     while (next_item := waiting.pop_fitting(room)) is not None:
         party, submission = next_item
@@ -26,10 +26,10 @@ def next_batch(
         alone = its in (Reputation.SUSPECT, Reputation.BARRED) or (
             its is Reputation.NEW and size > NEW_CONNECTION_BATCH_BYTES
         )
-        if batch and (its is not standing or alone):
+        if batch and (its is not reputation or alone):
             waiting.push_back(party, submission, size)
             break
-        standing = its
+        reputation = its
         batch.append(submission)
         room = 0 if alone else room - size
-    return standing, batch
+    return reputation, batch

@@ -62,7 +62,7 @@ class Verifier:
         """
         self.kernel = kernel
         self._threads = threads
-        self._usual_threads = fast_path_threads
+        self._fast_path_threads = fast_path_threads
         self._entropy = entropy
         self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="verify")
         self.signatures_verified = 0
@@ -99,7 +99,7 @@ class Verifier:
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(self._executor, self._verify, admission)
         else:
-            self._verify(admission, self._usual_threads)
+            self._verify(admission, self._fast_path_threads)
         return admission
 
     def check_untrusted(self, message: bytes, now_ns: int) -> UnknownSigner:

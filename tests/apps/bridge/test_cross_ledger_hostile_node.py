@@ -75,7 +75,7 @@ def lie(monkeypatch: pytest.MonkeyPatch) -> Callable[[Lie], None]:
     """Makes the first node to serve a history falsify all its history responses."""
 
     def begin(change: Lie) -> None:
-        ask, asked = Node.ask, []
+        ask, asked = Node.call, []
 
         async def lying(node, method, *more):
             answer = await ask(node, method, *more)
@@ -85,7 +85,7 @@ def lie(monkeypatch: pytest.MonkeyPatch) -> Callable[[Lie], None]:
                     change(answer)
             return answer
 
-        monkeypatch.setattr(Node, "ask", lying)
+        monkeypatch.setattr(Node, "call", lying)
 
     return begin
 

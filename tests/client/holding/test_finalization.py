@@ -111,7 +111,7 @@ def test_a_collected_generator_can_report_its_usage_and_close_its_client(blockin
 def test_a_child_ends_an_inherited_hold_that_it_enters(blocking):
     market, client = blocking
     hold = client.holds.reserve(market.payer_account, market.payee_account, 9, payee=market.payee)
-    hold._twin._process_id = 0  # as after a fork
+    hold._async_object._process_id = 0  # as after a fork
     with hold:
         pass
     assert_captured_and_closed(market, 0)

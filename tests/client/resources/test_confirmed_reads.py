@@ -23,7 +23,7 @@ async def test_a_record_that_one_node_invents_is_not_returned(market):
 
 
 async def test_rows_need_two_nodes_that_agree(market, monkeypatch):
-    ask, account = Node.ask, market.payer_account
+    ask, account = Node.call, market.payer_account
 
     async def lying(node, method, *more):
         answer = await ask(node, method, *more)
@@ -33,7 +33,7 @@ async def test_rows_need_two_nodes_that_agree(market, monkeypatch):
 
     true = await market.client.confirmed.rows(AccountRow, [account, bytes(16)])
     assert [row and row.account for row in true] == [account, None]
-    monkeypatch.setattr(Node, "ask", lying)
+    monkeypatch.setattr(Node, "call", lying)
     assert await market.client.confirmed.rows(AccountRow, [account, bytes(16)]) == true
     await market.cluster.nodes[2].stop()
     with pytest.raises(ConnectionFailed, match="No two nodes"):

@@ -171,8 +171,8 @@ async def test_deadline_is_passed_to_every_read_request(
         given.append(arguments[-1])
         return await original(*arguments)
 
-    original = reader.ask
-    monkeypatch.setattr(reader, "ask", ask)
+    original = reader.call
+    monkeypatch.setattr(reader, "call", ask)
     for count in (1, 100):  # requested one by one, and all at once
         models = [*(f"m-{number}" for number in range(count)), "m-small"]
         await market.client.cards.compare(models=models, providers=["payee.example"], deadline_s=7)

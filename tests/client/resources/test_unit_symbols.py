@@ -32,4 +32,4 @@ async def test_a_new_units_symbol_works_at_once(market: Market) -> None:
 async def test_a_node_rejects_an_invalid_lookup(market: Market, fields: dict) -> None:
     request = GetRowsRequest(**{"table": Table.UNIT, "symbol": "TOKEN"} | fields)
     with pytest.raises(ProtocolError, match=r"invalid.* symbol"):
-        await market.client._connection.ask(GET_ROWS, request, None, None)
+        await market.client._connection.call(GET_ROWS, request, None, None)

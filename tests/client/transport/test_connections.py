@@ -158,9 +158,9 @@ async def test_in_flight_call_survives_connection_replacement() -> None:
     async with Server({"GetStatus": status}) as address:
         node = Node(address, None)
         await node.connect(5)
-        slow = asyncio.create_task(node.ask(GET_STATUS, b"", None, 30))
+        slow = asyncio.create_task(node.call(GET_STATUS, b"", None, 30))
         with pytest.raises(grpc.aio.AioRpcError):
-            await node.ask(GET_STATUS, b"", None, 0.2)
+            await node.call(GET_STATUS, b"", None, 0.2)
         release.set()
         assert (await slow).raft_id == 7
         await node.close()
@@ -178,10 +178,10 @@ async def test_maximum_size_response_is_accepted_and_larger_one_rejected() -> No
         client = AsyncClient([address], bytes(32), tls=None)
         reader = client._connection.reader
         request = ledger_pb2.GetEnvelopeRequest()
-        answer = await reader.ask(GET_ENVELOPE, request, None, 20)
+        answer = await reader.call(GET_ENVELOPE, request, None, 20)
         assert len(answer.effects) == 16 * 1024 * 1024 - 16
         with pytest.raises(errors.ProtocolError, match="larger than max") as caught:
-            await reader.ask(GET_ENVELOPE, request, None, 20)
+            await reader.call(GET_ENVELOPE, request, None, 20)
         assert "endpoints" not in caught.value.advice
         await client.close()
 

@@ -100,6 +100,6 @@ async def test_a_stream_that_is_too_old_is_replaced(monkeypatch: pytest.MonkeyPa
     opened = Mock(return_value=call)
     stream = PersistentStream(opened, lambda *_: None)
     for count in (1, 2):
-        await stream.ask(b"", 1)
+        await stream.call(b"", 1)
         assert (opened.call_count, call.cancel.call_count) == (count, count - 1)
     stream.end()

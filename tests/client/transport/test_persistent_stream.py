@@ -25,7 +25,7 @@ async def test_consecutive_payments_share_a_stream_that_closes_when_idle(
         await _pay(market)
     assert leader.streams == 1
     monkeypatch.setattr(limits, "LINE_IDLE_S", 0.01)
-    line = market.client._connection.pool.target._line
+    line = market.client._connection.pool.target._persistent_stream
     line._close_if_idle()
     async with asyncio.timeout(10):
         while leader.streams:
@@ -92,7 +92,7 @@ async def test_in_flight_payment_survives_connection_replacement(
     slow = asyncio.create_task(_pay(market))
     await leader.received(3)
     target = market.client._connection.pool.target
-    line = target._line
+    line = target._persistent_stream
     target.replace()
     assert line._call is not None
     leader.gate.set()

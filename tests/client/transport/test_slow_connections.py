@@ -54,7 +54,7 @@ async def test_a_response_that_arrives_during_the_next_handshake_counts(market) 
     connection, is_retrying = market.client._connection, asyncio.Event()
     await market.client.status()
     first = connection.pool.target
-    ask = first.ask
+    ask = first.call
 
     async def ask_slowly(*arguments):
         await is_retrying.wait()
@@ -66,6 +66,6 @@ async def test_a_response_that_arrives_during_the_next_handshake_counts(market) 
             await asyncio.gather(*first._reads, asyncio.sleep(timeout_s))
             raise node.not_connected_error("did not accept a connection in time")
 
-    first.ask, connection.pool.connect = ask_slowly, connect
+    first.call, connection.pool.connect = ask_slowly, connect
     connection.reader._attempt_timeout_s = 0.01
     assert (await market.client.status(deadline_s=1.5)).address == first.address

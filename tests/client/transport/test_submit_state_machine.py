@@ -34,7 +34,7 @@ from tallystick.reading.envelope_lookup import EnvelopeInfo, Presence
 from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.transport import submit_retry_loop, submitter
 from tallystick.transport.bulk_submit_stream import SubmitStream
-from tallystick.transport.submit_outcomes import PendingEnvelope, Step, Verdict
+from tallystick.transport.submit_outcomes import AttemptResult, PendingEnvelope, Verdict
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.records import Transfer
@@ -482,10 +482,10 @@ def test_checker_detects_untracked_in_flight_envelopes(
 
 
 def test_checker_detects_rpc_failure_treated_as_not_sent(monkeypatch: pytest.MonkeyPatch) -> None:
-    def forget(batch: list[PendingEnvelope[Any]], _: errors.TallystickError) -> Step:
+    def forget(batch: list[PendingEnvelope[Any]], _: errors.TallystickError) -> AttemptResult:
         for waiting in batch:
-            waiting.under_way = False
-        return Step(node_failed=True)
+            waiting.in_flight = False
+        return AttemptResult(node_failed=True)
 
     monkeypatch.setattr(submit_retry_loop, "record_rpc_failure", forget)
     require_noticed("refused, and executed")

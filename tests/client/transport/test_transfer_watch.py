@@ -117,8 +117,8 @@ async def test_arriving_blocks_outlast_the_default_deadline(market, monkeypatch,
     endpoint = market.cluster.leader.address if has_endpoint else None
     async with market.new_client() as client:
         await pay(market, client)
-        monkeypatch.setattr(type(client._connection), "within_s", lambda *_: TIMEOUT_S)
-        monkeypatch.setattr(Node, "ask", ask)
+        monkeypatch.setattr(type(client._connection), "read_timeout_s", lambda *_: TIMEOUT_S)
+        monkeypatch.setattr(Node, "call", ask)
         assert await client.proofs.blocks(1, endpoint=endpoint) == []
 
 

@@ -88,7 +88,7 @@ async def test_corrupt_entry_stops_sealing_but_not_node(store: Store) -> None:
 
 async def test_sealer_waits_for_disk_space(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segment_writer, "DISK_CHECK_S", 0.05)
-    monkeypatch.setattr(store.room, "has_room", lambda _: False)
+    monkeypatch.setattr(store.disk_space, "has_room", lambda _: False)
     running = SegmentSealer(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.2)
     assert store.first_unsealed_index == 1

@@ -44,7 +44,7 @@ def test_history_and_snapshot_writes_are_staggered_across_nodes(tmp_path: Path) 
     chunks, checkpoints, stored = [], [], []
     for raft_id in NODES:
         store, kernel = store_of(tmp_path, raft_id), Kernel(GENESIS)
-        history = HistoryIndex(kernel, store, chunk_records=6, machine=OneThread())
+        history = HistoryIndex(kernel, store, chunk_records=6, environment=OneThread())
         saver = SnapshotWriter(kernel, store, history, 1 << 40, OneThread())
         covered = []
         for index in range(1, 18):

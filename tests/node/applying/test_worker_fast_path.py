@@ -128,7 +128,7 @@ async def test_write_deferred_by_full_disk_runs_on_worker(
 ) -> None:
     writer = Writer(store, monkeypatch)
     with monkeypatch.context() as full:
-        full.setattr(store.room, "has_room", lambda _: False)
+        full.setattr(store.disk_space, "has_room", lambda _: False)
         writer.persist.put(Persist(1, (entry(1, size=SMALL_WORK_BYTES + 1),), None))
         let_finish(writer.persist._worker)
     writer.persist.put(Persist(2, (entry(2),), None))
@@ -166,7 +166,7 @@ class Applying:
             metrics=NodeMetrics().write_path,
             checkpoint_every_bytes=1 << 40,
             threads=1,
-            machine=THIS_MACHINE,
+            environment=THIS_MACHINE,
         )
         self.on_loop: list[bool] = []
         monkeypatch.setattr(store, "write_applied", noting(self.on_loop, store.write_applied))

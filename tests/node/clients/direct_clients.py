@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.node.access_tools import running_node
 
 from tallystick import AsyncClient, SigningKey
-from tallystick.transport.direct_connection import DirectConnection, open_link
+from tallystick.transport.direct_connection import DirectConnection, open_direct_connection
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_node.app import Node
 from tallystick_proto.transport import wire
@@ -32,7 +32,9 @@ async def make_principals(client: AsyncClient, count: int = 1) -> set[bytes]:
 
 
 async def connect(node: Node, layout: ClusterLayout) -> DirectConnection:
-    return await open_link(layout.endpoints[0], node.direct_connections.port, layout.ca_pem, "")
+    return await open_direct_connection(
+        layout.endpoints[0], node.direct_connections.port, layout.ca_pem, ""
+    )
 
 
 async def until_ended(link: DirectConnection) -> None:

@@ -16,7 +16,8 @@ from tallystick import AsyncClient, Client, SigningKey
 directory, kept = sys.argv[1], []
 
 def links(client):
-    return [each._link for each in client._connection.pool._nodes.values() if each._link]
+    nodes = client._connection.pool._nodes.values()
+    return [each._direct_connection for each in nodes if each._direct_connection]
 
 async def pay(client, count=6):
     for _ in range(count):
@@ -42,7 +43,7 @@ NOBODY_CLOSES_THE_BLOCKING_CLIENT = """
 client = Client.from_profile(directory)
 for _ in range(8):
     client.principals.register(SigningKey(os.urandom(32)))
-kept.append(bool(links(client._twin if hasattr(client, "_twin") else client)))
+kept.append(bool(links(client._async_object if hasattr(client, "_async_object") else client)))
 """
 PAYMENTS_ARE_CANCELLED = """
 async def main():

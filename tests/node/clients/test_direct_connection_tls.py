@@ -23,7 +23,7 @@ from tests.node.clients.direct_clients import (
 )
 
 from tallystick.limits import MESSAGES_IN_FLIGHT
-from tallystick.transport.direct_connection import open_link
+from tallystick.transport.direct_connection import open_direct_connection
 from tallystick_ledger.records import Transfer
 from tallystick_proto.transport.tls import (
     MAX_RECORDS_WITHOUT_DATA,
@@ -48,7 +48,7 @@ with Client([endpoint], ledger, tls=authority, signer=SigningKey(seed)) as clien
     until = time.monotonic() + 20
     while time.monotonic() < until:
         client.principals.register(SigningKey(os.urandom(32)))
-        if client._twin._connection.pool.target.has_link_for(1):
+        if client._async_object._connection.pool.target.can_send_directly(1):
             client.principals.register(SigningKey(os.urandom(32)))
             print("linked")
             break
@@ -197,7 +197,7 @@ def test_all_in_flight_responses_fit_in_one_read_batch() -> None:
 async def test_sdk_rejects_certificate_hostname_mismatch(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
-            await open_link(
+            await open_direct_connection(
                 layout.endpoints[0], node.direct_connections.port, layout.ca_pem, "other.example"
             )
 

@@ -28,7 +28,7 @@ from tallystick.building.envelopes import Stored
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
 from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.results import OUTCOME
-from tallystick.transport.direct_connection import DirectConnection, open_link
+from tallystick.transport.direct_connection import DirectConnection, open_direct_connection
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.submitter import Submitter
 from tallystick_admin.pki import make_ca
@@ -47,7 +47,7 @@ pytestmark = pytest.mark.thorough
 async def until_linked(client: AsyncClient) -> DirectConnection:
     """Submits records until they travel over a direct connection."""
     async with asyncio.timeout(20):
-        while (link := client._connection.pool.target._link) is None:
+        while (link := client._connection.pool.target._direct_connection) is None:
             await make_principals(client)
     return link
 
@@ -59,7 +59,7 @@ async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> 
         calls = node.connections.capacities[Pool.CALLS].taken
         made = [await make_principals(client, count) for count in (1, 1, 100, 1)]
         assert len(set().union(*made)) == 103
-        assert client._connection.pool.target._link is link
+        assert client._connection.pool.target._direct_connection is link
         assert not link.ended.is_set()
         assert node.connections.capacities[Pool.CALLS].taken <= calls
 
@@ -117,7 +117,7 @@ async def test_unresponsive_direct_connection_is_replaced(
     async with ledger(tmp_path) as (_, _, client):
         link = await until_linked(client)
         node = client._connection.pool.target
-        channel, node._patience_s = node._channel, 0.1
+        channel, node._silence_timeout_s = node._channel, 0.1
         monkeypatch.setattr(client._connection.submitter, "_attempt_timeout_s", 0.5)
         monkeypatch.setattr(link, "data_received", lambda _: None)
         assert len(await make_principals(client)) == 1
@@ -196,7 +196,7 @@ def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
         loop.set_exception_handler(lambda _, told: reported.append(type(told["exception"])))
         write = divmod if case == "defect" else sent.append
         link.connection_made(SimpleNamespace(write=write, abort=bool, is_closing=bool))
-        pool.target._link, pool.target.connect = link, AsyncMock()
+        pool.target._direct_connection, pool.target.connect = link, AsyncMock()
         await asyncio.sleep(0.01)
         if case == "cancelled":
             asyncio.current_task().cancel()
@@ -251,7 +251,7 @@ def test_sending_resumes_after_connection_closed_between_loop_runs() -> None:
     envelope = Stored(bytes(384), bytes(16), bytes(16), 0, 1)
 
     async def send(count: int) -> None:
-        link = pool.target._link = DirectConnection()
+        link = pool.target._direct_connection = DirectConnection()
         pool.target.connect = AsyncMock()
         link.connection_made(SimpleNamespace(write=sent.append, abort=bool, is_closing=bool))
         futures = []
@@ -300,7 +300,7 @@ async def test_client_falls_back_to_grpc_without_direct_connection(
         assert not node.direct_connections.port
         for _ in range(4):
             await make_principals(client)
-        assert client._connection.pool.target._link is None
+        assert client._connection.pool.target._direct_connection is None
 
 
 async def test_direct_connection_verifies_node_certificate(tmp_path: Path) -> None:
@@ -309,7 +309,9 @@ async def test_direct_connection_verifies_node_certificate(tmp_path: Path) -> No
         other = make_ca(now_ns=time.time_ns()).certificate_pem
         for authority, name in ((other, ""), (layout.ca_pem, "another.example")):
             with pytest.raises(ssl.SSLCertVerificationError):
-                await open_link(layout.endpoints[0], node.direct_connections.port, authority, name)
+                await open_direct_connection(
+                    layout.endpoints[0], node.direct_connections.port, authority, name
+                )
 
 
 def too_long() -> Iterator[bytes]:

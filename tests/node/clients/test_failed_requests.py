@@ -107,7 +107,7 @@ async def test_corrupt_history_page_fails_the_read_and_schedules_a_rebuild(world
 
 async def test_error_on_the_audit_logs_worker_fails_only_the_query(world, monkeypatch):
     await read(world, "ListReads")
-    monkeypatch.setattr(world.node.trail._file, "page", Mock(side_effect=OverflowError()))
+    monkeypatch.setattr(world.node.audit_log._file, "page", Mock(side_effect=OverflowError()))
     await assert_unavailable(world, "ListReads")
 
 

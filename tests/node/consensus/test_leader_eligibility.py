@@ -163,7 +163,7 @@ class Judged:
         self.doubt: StaleReplicaGuard | None = None
         self.done: list[str] = []
         self.alarms: list[Alarm] = []
-        self.fitness = LeaderEligibility(
+        self.eligibility = LeaderEligibility(
             1,
             self,
             clocks,
@@ -201,27 +201,27 @@ class Judged:
 
 def test_leader_with_skewed_clock_alarms_and_transfers_leadership() -> None:
     node = Judged(heard(0, 0), -15)
-    node.fitness.evaluate()
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
+    node.eligibility.evaluate()
     assert node.done == ["reluctant", "hands over"] * 2
     assert node.kinds == [AlarmKind.WRONG_CLOCK]
     assert node.alarms[0].peer == 1
     assert "15.0 s behind" in node.alarms[0].detail
-    assert node.fitness.may_timestamp_blocks()
-    assert not Judged(heard(0, 0), 15).fitness.may_timestamp_blocks()
+    assert node.eligibility.may_timestamp_blocks()
+    assert not Judged(heard(0, 0), 15).eligibility.may_timestamp_blocks()
 
 
 def test_leader_with_block_rejected_by_peers_steps_down() -> None:
     """No successor could get the whole log, so a leadership transfer would never finish."""
     node = Judged(heard(0, 0), 15)
     node.tip = ChainTip(9, NOW_NS + 15 * SECOND_NS)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert node.done == ["reluctant", "hands over"], "nothing waits"
     node.uncommitted_entries = 1
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert node.done[2:] == ["reluctant", "silent"]
     node.tip = ChainTip(9, NOW_NS)  # a block that peers accept
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert node.done[4:] == ["reluctant", "hands over"]
 
 
@@ -230,16 +230,16 @@ def test_leader_rejecting_ids_valid_for_peers_transfers_leadership() -> None:
     made_ns = NOW_NS
     for peers_s in ((0, 0), (0,)):
         node = Judged(heard(*peers_s), -15)
-        assert node.fitness.yield_if_clock_slow(made_ns)
+        assert node.eligibility.yield_if_clock_slow(made_ns)
         assert node.done == ["hands over"]
         assert node.kinds == [AlarmKind.WRONG_CLOCK]
     ahead_ns = NOW_NS + 60 * SECOND_NS
     for peers_s in ((0, 0), (60, 0), (0,), ()):  # the client's clock is wrong
         node = Judged(heard(*peers_s))
-        assert not node.fitness.yield_if_clock_slow(ahead_ns)
+        assert not node.eligibility.yield_if_clock_slow(ahead_ns)
         assert node.done == []
     node = Judged(heard(0.1, 0.1))
-    assert not node.fitness.yield_if_clock_slow(NOW_NS + 5 * SECOND_NS + 1), (
+    assert not node.eligibility.yield_if_clock_slow(NOW_NS + 5 * SECOND_NS + 1), (
         "a client has picked it"
     )
 
@@ -247,11 +247,11 @@ def test_leader_rejecting_ids_valid_for_peers_transfers_leadership() -> None:
 def test_leader_with_slow_disk_transfers_leadership_to_faster_peer() -> None:
     slow_ns = SECOND_NS // 2
     node = Judged(heard(0, 0, sync_ns=5_000_000), sync_ns=slow_ns)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert (node.done, node.kinds) == (["reluctant", "hands over"], [AlarmKind.SLOW_DISK])
     for alike in (heard(0, 0, sync_ns=slow_ns), heard(0, sync_ns=5_000_000)):
         node = Judged(alike, sync_ns=slow_ns)
-        node.fitness.evaluate()
+        node.eligibility.evaluate()
         assert (node.done, node.kinds) == ([], [])
 
 
@@ -263,7 +263,7 @@ def test_a_full_leader_retries_soon_only_if_fit_peers_could_commit(fit, can_appe
     node = Judged(heard(0, 0))
     node.fit_peers = frozenset(fit)
     for node.monotonic_s in range(120):
-        node.fitness.yield_for_full_disk(can_append)
+        node.eligibility.yield_for_full_disk(can_append)
     assert len(node.done) == 120 // every_s
     assert node.done[:2] == ["hands over", "hands over, not to 2"], "node 2 may be lying"
 
@@ -272,10 +272,10 @@ def test_huge_clock_leap_blocks_leadership_unless_operator_allows() -> None:
     """Nodes on one machine share a clock, so the peers agree with the wrong time."""
     off_s = CLOCK_LEAP_NS / SECOND_NS + 1
     node = Judged(heard(off_s, off_s), off_s)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert (node.done, node.kinds) == (["silent"], [AlarmKind.CLOCK_LEAP])
     node = Judged(heard(off_s, off_s), off_s, any_clock=True)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert (node.done, node.kinds) == ([], [])
 
 
@@ -286,9 +286,9 @@ def test_huge_clock_leap_blocks_leadership_unless_operator_allows() -> None:
 def test_only_the_log_or_most_peers_confirm_a_jump(peers_s, log_days, is_confirmed) -> None:
     clock, node = GuardedClock(lambda: NOW_NS, lambda: 0), Judged(heard(*peers_s))
     clock.guard(NOW_NS - 9 * DAY_NS)
-    node.fitness._guarded_clock, node.fitness._clock_ns = clock, clock.now_ns
+    node.eligibility._guarded_clock, node.eligibility._clock_ns = clock, clock.now_ns
     node.tip = ChainTip(9, NOW_NS + log_days * DAY_NS)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert (clock.now_ns() == NOW_NS) == is_confirmed
     assert ["jumped 9.0 days" in x.detail for x in node.alarms] == [True] * (not is_confirmed)
 
@@ -296,14 +296,14 @@ def test_only_the_log_or_most_peers_confirm_a_jump(peers_s, log_days, is_confirm
 def test_log_time_ahead_alarm_reports_end_time() -> None:
     node = Judged(heard(0, 0))
     node.tip = ChainTip(9, NOW_NS + 3600 * SECOND_NS)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert (node.done, node.kinds) == ([], [AlarmKind.LOG_TIME_AHEAD])
     assert "3600 s ahead" in node.alarms[0].detail
     assert "until 2027-01-15T09:00:00Z" in node.alarms[0].detail
     for others in (heard(), heard(3600)):  # its own clock may be an hour behind
         node = Judged(others)
         node.tip = ChainTip(9, NOW_NS + 3600 * SECOND_NS)
-        node.fitness.evaluate()
+        node.eligibility.evaluate()
         assert node.kinds == []
 
 
@@ -317,7 +317,7 @@ def test_a_founder_waits_for_the_others_without_an_alarm_but_not_forever(tmp_pat
     node.role, node.leader_id = Role.FOLLOWER, 0
     for minutes, kinds in ((29, []), (31, [AlarmKind.OLDER_COPY, AlarmKind.ALONE])):
         node.monotonic_s = 60.0 * minutes
-        node.fitness.evaluate()
+        node.eligibility.evaluate()
         assert node.kinds == kinds
         assert not node.doubt.may_vote(99, (99, 99))
 
@@ -334,43 +334,43 @@ def test_restored_node_probes_all_peers_before_voting(tmp_path: Path) -> None:
     node = Judged(heard(0, 0), directory=home)
     doubt = node.doubt
     assert doubt is not None
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert node.kinds == [AlarmKind.OLDER_COPY]
     assert "until it can reach node 2, node 3" in node.alarms[0].detail
-    node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 0)
+    node.eligibility.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 0)
     assert not doubt.may_vote(99, (99, 99)), "the third may have more"
-    node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 8, 8, 90), 0)
+    node.eligibility.compare_logs(3, HealthProbe(0, 0, 0, 8, 8, 90), 0)
     assert not doubt.may_vote(9, (8, 89))
     assert not doubt.may_vote(8, (8, 90)), "it may have voted in that term"
     assert doubt.may_vote(9, (8, 90))
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert is_copy(home)
     node.log_end = (9, 91)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert node.doubt is not None, "it has not applied all of that"
     node.applied_end = (8, 90)
-    node.fitness.evaluate()
+    node.eligibility.evaluate()
     assert node.doubt is None
     assert not is_copy(home)
 
 
 def test_leader_alarms_on_peer_that_lost_acknowledged_entries() -> None:
     node = Judged(heard(0, 0))
-    node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 40)
-    node.fitness.compare_logs(
+    node.eligibility.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 40)
+    node.eligibility.compare_logs(
         2, HealthProbe(0, 0, 0, 8, 6, 3), 40
     )  # in a later term this may be valid
     assert node.kinds == []
     for _ in range(3):  # a lying peer must not force repeated leadership transfers
-        node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 7, 6, 39), 40)
+        node.eligibility.compare_logs(3, HealthProbe(0, 0, 0, 7, 6, 39), 40)
     assert [(alarm.kind, alarm.peer) for alarm in node.alarms] == [(AlarmKind.OLDER_COPY, 3)]
     assert node.done == ["hands over, not to 3"]
 
 
 def test_node_exits_only_when_peer_majority_reports_its_removal() -> None:
     node = Judged(heard(0, 0))
-    node.fitness.on_removal_committed(2)
-    node.fitness.on_removal_committed(2)
-    assert not node.fitness.may_leave(), "one of two may be wrong"
-    node.fitness.on_removal_committed(3)
-    assert node.fitness.may_leave()
+    node.eligibility.on_removal_committed(2)
+    node.eligibility.on_removal_committed(2)
+    assert not node.eligibility.may_leave(), "one of two may be wrong"
+    node.eligibility.on_removal_committed(3)
+    assert node.eligibility.may_leave()

@@ -231,12 +231,12 @@ async def test_follower_with_full_disk_still_votes(cluster):
     await cluster.start()
     await cluster.leader()
     full, other = cluster.followers()
-    full.store.room.has_room = lambda _: False
+    full.store.disk_space.has_room = lambda _: False
     blocks = await cluster.commit(3)
     await (await cluster.leader()).stop()
     await cluster.until(lambda: other.running.role is Role.LEADER, "its vote")
     assert len(full.blocks) < len(blocks)
-    del full.store.room.has_room
+    del full.store.disk_space.has_room
     await cluster.until_all_have(blocks)
 
 
@@ -248,7 +248,7 @@ async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
         disk_space, "os", SimpleNamespace(**vars(os) | {"statvfs": lambda _: small})
     )
     await cluster.start()
-    assert {node.store.room.measure() for node in cluster.up} == {UsageLevel.LOW}
+    assert {node.store.disk_space.measure() for node in cluster.up} == {UsageLevel.LOW}
     await cluster.until_all_have(await cluster.commit(3))
 
 
@@ -258,6 +258,6 @@ async def test_leader_is_elected_when_all_disks_are_full(cluster):
     await cluster.start()
     first = await cluster.leader()
     for node in cluster.up:
-        node.store.room.has_room = lambda _: False
+        node.store.disk_space.has_room = lambda _: False
     await first.stop()
     assert await cluster.leader() is not first

@@ -189,7 +189,7 @@ async def test_peer_announcement_cannot_override_known_node(cluster, monkeypatch
 
     monkeypatch.setattr(transport.Transport, "probe_health", told)
     await links.probe_health(liar.raft_id)
-    identify = links._open_lanes.identify
+    identify = links._inbound_streams.identify
     assert identify(read_node_credentials(folder).certificate_pem) == other.raft_id
     assert identify(stranger.certificate_pem) == 99  # it may have joined and be leader
     left = {each: membership.members[each] for each in (node.raft_id, other.raft_id)}
@@ -270,9 +270,9 @@ async def test_connection_flood_does_not_lock_out_peers(cluster, monkeypatch, is
         crowd.append((reader, writer))
     await cluster.nodes[3].start()
     await cluster.until_all_have(blocks)
-    lanes = cluster.nodes[3].running.connections._lanes
+    lanes = cluster.nodes[3].running.connections._streams
     await cluster.until(
-        lambda: all(isinstance(each._way, OutboundConnection) for each in lanes.values())
+        lambda: all(isinstance(each._connection, OutboundConnection) for each in lanes.values())
     )
     closed = {False: crowd[0][0], True: crowd[-1][0]}[is_deferred]
     with contextlib.suppress(ConnectionResetError):
@@ -297,8 +297,8 @@ async def test_dial_flood_from_one_peer_does_not_block_others(cluster):
     assert answers == MAX_PEER_DIALS * [PREFACE] + 5 * [b""]
     await cluster.nodes[2].start()
     await cluster.commit(1)
-    lanes = cluster.nodes[2].running.connections._lanes
-    assert all(isinstance(lanes[1, bulk]._way, OutboundConnection) for bulk in (True, False))
+    lanes = cluster.nodes[2].running.connections._streams
+    assert all(isinstance(lanes[1, bulk]._connection, OutboundConnection) for bulk in (True, False))
     for writer in crowd:
         writer.close()
 
@@ -354,11 +354,15 @@ async def test_connection_to_unresponsive_peer_is_replaced(cluster, monkeypatch)
     await cluster.commit(1)
     transport = cluster.nodes[1].running.connections
     await cluster.until(lambda: transport.is_connected(2))
-    before, bulk = transport._lanes[2, False]._way, transport._lanes[2, True]._way
+    before, bulk = transport._streams[2, False]._connection, transport._streams[2, True]._connection
     monkeypatch.setattr(peer_links, "MAX_UNANSWERED_PROBES", 1)
     monkeypatch.setattr(before._link, "_on_message", lambda _: None)  # drop all responses
-    await cluster.until(lambda: transport._lanes[2, False]._way is not before, "another link")
-    await cluster.until(lambda: transport._lanes[2, True]._way is not bulk, "another bulk stream")
+    await cluster.until(
+        lambda: transport._streams[2, False]._connection is not before, "another link"
+    )
+    await cluster.until(
+        lambda: transport._streams[2, True]._connection is not bulk, "another bulk stream"
+    )
     monkeypatch.undo()
     await cluster.commit(1)
 
@@ -504,4 +508,4 @@ async def test_peer_that_missed_a_direct_connection_does_not_stay_on_grpc(cluste
     monkeypatch.setattr(PeerStream, "_exchange_hello", greet)
     await cluster.start()
     await cluster.until(lambda: sum(stream.is_open for stream in greeted) == 12)
-    assert not any(isinstance(stream._way, GrpcStream) for stream in greeted)
+    assert not any(isinstance(stream._connection, GrpcStream) for stream in greeted)

@@ -20,7 +20,7 @@ async def test_a_stream_that_is_replaced_during_its_handshake_is_aborted(cluster
     await cluster.start()
     receiver, sender, _ = cluster.up
     await sender.stop()
-    streams = receiver.running.connections._open_lanes
+    streams = receiver.running.connections._inbound_streams
     register = streams.open
 
     def register_and_replace(peer, lane, certificate, end):

@@ -71,7 +71,9 @@ async def test_peer_streams_close_when_keys_are_retired(cluster):
         "it has to sign"
     )
     with capture_logs() as said:
-        await cluster.until(lambda: thief.running.fitness.is_unknown_to_majority, "both refuse it")
+        await cluster.until(
+            lambda: thief.running.eligibility.is_unknown_to_majority, "both refuse it"
+        )
         await cluster.until(
             lambda: sum("presented a different key" in each.get("why", "") for each in said) >= 4,
             "both have dialled both lanes again",
@@ -142,7 +144,7 @@ async def test_late_response_from_retired_key_is_ignored(cluster, monkeypatch):
         links.change_peers(())
         return HealthProbe(0, 0, 0).encode()
 
-    monkeypatch.setattr(links._lanes[thief.raft_id, False], "probe_health", ends_meanwhile)
+    monkeypatch.setattr(links._streams[thief.raft_id, False], "probe_health", ends_meanwhile)
     assert await links.probe_health(thief.raft_id) is None
 
 
@@ -155,7 +157,7 @@ async def test_rejection_from_retired_key_does_not_stop_node(cluster, monkeypatc
         return False
 
     change_keys(cluster, thief, transport_identity=b"n" * 32)
-    monkeypatch.setattr(thief.running.connections._open_lanes._pins, "accepts", accepts)
+    monkeypatch.setattr(thief.running.connections._inbound_streams._pins, "accepts", accepts)
     with capture_logs() as said:
         await cluster.until(
             lambda: (

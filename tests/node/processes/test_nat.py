@@ -13,7 +13,7 @@ from tests.cluster.nodes import Nodes, nodes_in
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.errors import InsufficientFunds, OutcomeUnknown
-from tallystick.transport.direct_connection import DirectConnection, open_link
+from tallystick.transport.direct_connection import DirectConnection, open_direct_connection
 from tallystick_proto.transport import wire
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
@@ -80,11 +80,11 @@ async def test_client_handles_a_direct_connection_that_reaches_a_follower(
 
     async def mapped(address: str, _: int, tls: bytes, name: str) -> DirectConnection:
         attempts.append(False)
-        link = await open_link(address, opened["port"], tls, name)
+        link = await open_direct_connection(address, opened["port"], tls, name)
         attempts[-1] = True
         return link
 
-    monkeypatch.setattr("tallystick.transport.nodes.open_link", mapped)
+    monkeypatch.setattr("tallystick.transport.nodes.open_direct_connection", mapped)
     if is_old_node:
         monkeypatch.setattr(wire, "LINKS_NODE_KEY", "not-sent")
     async with AsyncClient(

@@ -99,7 +99,7 @@ async def test_bad_input_raises(world, client):
 async def test_the_node_validates_requests_and_hides_other_accounts(world):
     def ask(accounts, **fields):
         request = ListChangesRequest(accounts=accounts, **fields)
-        return world.client._connection.ask(LIST_CHANGES, request, world.market.alice, None)
+        return world.client._connection.call(LIST_CHANGES, request, world.market.alice, None)
 
     for accounts, size in ((b"", 0), (bytes(17), 0), (world.alice * 2, 0), (world.alice, 1_001)):
         with pytest.raises(errors.ProtocolError, match="invalid"):

@@ -109,7 +109,7 @@ async def test_envelope_is_found_by_its_principal_and_by_nobody_else(past):
 async def test_audit_log_names_the_signing_principal_first(past):
     world = past.world
     await world.envelope_at(world.auditor, past.receipt.sequence)
-    (read,) = (await world.node.trail.page(AuditLogQuery(limit=1))).reads
+    (read,) = (await world.node.audit_log.page(AuditLogQuery(limit=1))).reads
     assert read.concerned.startswith(world.alice.principal)
 
 
@@ -119,7 +119,9 @@ async def test_resent_envelope_gets_its_original_result(past):
 
 async def test_copy_admitted_before_the_eviction_gets_the_original_result(past):
     applied = BlockSlice(OUTCOME.pack(Code.UNKNOWN_KEY, 0, 1, 999, 0, 0))
-    response = await build_mixed_response(past.admitted, 0, applied, past.world.node.originals)
+    response = await build_mixed_response(
+        past.admitted, 0, applied, past.world.node.duplicate_lookup
+    )
     assert OUTCOME.unpack(response.outcomes)[:4] == (Code.DUPLICATE, 0, 1, past.receipt.sequence)
 
 
@@ -134,7 +136,7 @@ async def test_unexecuted_envelope_and_unregistered_key_get_unknown_key(past):
 async def test_outcome_stays_open_while_the_index_lags_the_state(past, monkeypatch):
     node = past.world.node
     monkeypatch.setattr(node.store, "tree_leaf_count", lambda: 1)
-    assert await node.originals.by_header([past.unsent.envelope]) == [Code.OVERLOADED]
+    assert await node.duplicate_lookup.by_header([past.unsent.envelope]) == [Code.OVERLOADED]
 
 
 @pytest.mark.parametrize(
@@ -143,11 +145,11 @@ async def test_outcome_stays_open_while_the_index_lags_the_state(past, monkeypat
 async def test_changed_signature_or_record_reveals_no_result(past, offset, code):
     changed = bytearray(past.paid.envelope)
     changed[offset] ^= 1
-    assert await past.world.node.originals.by_header([bytes(changed)]) == [code]
+    assert await past.world.node.duplicate_lookup.by_header([bytes(changed)]) == [code]
 
 
 async def test_id_that_many_principals_copied_leaves_the_outcome_open(past, monkeypatch):
     node = past.world.node
     uses = [(past.world.payment_sequence, b"")] * 100
     monkeypatch.setattr(node.store, "uses_of_id", lambda *_: uses)
-    assert await node.originals.by_header([past.unsent.envelope]) == [Code.UNAVAILABLE]
+    assert await node.duplicate_lookup.by_header([past.unsent.envelope]) == [Code.UNAVAILABLE]

@@ -70,9 +70,9 @@ async def test_unflushed_data_counts_toward_required_disk_space(tmp_path: Path, 
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
     assert store.unwritten_bytes() > 20 << 20
     disk.free = GIB + (10 << 20)
-    assert store.room.measure() is UsageLevel.FULL
+    assert store.disk_space.measure() is UsageLevel.FULL
     store.flush_memtables()
-    assert store.room.measure() is UsageLevel.LOW
+    assert store.disk_space.measure() is UsageLevel.LOW
     store.close()
 
 
@@ -111,7 +111,7 @@ async def test_full_disk_defers_blocks_but_persists_votes(tmp_path: Path, disk: 
     durable: asyncio.Queue[int] = asyncio.Queue()
     persist = Persister(store, NodeMetrics(), durable.put_nowait, THIS_MACHINE)
     disk.free = GIB // 8
-    store.room.measure()
+    store.disk_space.measure()
     persist.put(Persist(1, (), HardState(2, 3, 0)))
     assert await asyncio.wait_for(durable.get(), 10) == 1
     persist.put(Persist(2, (entry(1),), None))
@@ -129,8 +129,8 @@ async def test_full_disk_defers_blocks_but_persists_votes(tmp_path: Path, disk: 
 def test_reserve_file_is_freed_for_startup_on_full_disk(tmp_path: Path, disk: Disk) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
-    store.room.measure()
-    store.room.grow_reserve()
+    store.disk_space.measure()
+    store.disk_space.grow_reserve()
     reserve = tmp_path / RESERVE_FILE
     assert reserve.stat().st_blocks * 512 >= 8 << 20
     store.close()
@@ -139,8 +139,8 @@ def test_reserve_file_is_freed_for_startup_on_full_disk(tmp_path: Path, disk: Di
     disk.free = 0
     store = Store.open(tmp_path, OWNER)
     assert not reserve.exists()
-    store.room.measure()
-    store.room.grow_reserve()
+    store.disk_space.measure()
+    store.disk_space.grow_reserve()
     assert not reserve.exists()
     store.write_snapshot(1, b"state")
     assert store.load_snapshot() is None

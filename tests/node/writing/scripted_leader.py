@@ -92,7 +92,7 @@ class Rig:
         self.world = world
         self.kernel = world.kernel
         self.log = ScriptedLog(world.kernel)
-        self.originals = DuplicateLookup()
+        self.duplicate_lookup = DuplicateLookup()
         self.now_ns = time.time_ns()
         self.others_take_until_ns = 0
         self.now_s = 0.0
@@ -102,13 +102,13 @@ class Rig:
         self.pipeline = Pipeline(
             proposer=self.log,
             verifier=self.verifier,
-            originals=self.originals,
+            duplicate_lookup=self.duplicate_lookup,
             metrics=WritePathMetrics(self.registry),
             clock_ns=lambda: self.now_ns,
             leader_hint=lambda: HINT,
-            gives_way=lambda id_time_ns: id_time_ns < self.others_take_until_ns,
+            yields_leadership=lambda id_time_ns: id_time_ns < self.others_take_until_ns,
             storage_full=lambda: self.storage_full,
-            budget=self.budget,
+            write_quota=self.budget,
         )
         self.storage_full = False
         self.pipeline.leadership_changed(leading=True)
@@ -135,7 +135,7 @@ class Rig:
         for at in range(0, len(applied.outcomes), OUTCOME.size):
             _, _, count, first, timestamp, _ = OUTCOME.unpack_from(applied.outcomes, at)
             start = (first - sequence) * 16
-            self.originals.known[first] = OriginalResult(
+            self.duplicate_lookup.known[first] = OriginalResult(
                 first, timestamp, count, applied.results[start : start + 16 * count]
             )
         self.pipeline.on_committed([CommittedEntry(index, self.log.term, b"")])

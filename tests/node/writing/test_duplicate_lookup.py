@@ -31,7 +31,7 @@ class Past:
 
     world: World
     store: Store
-    originals: DuplicateLookup
+    duplicate_lookup: DuplicateLookup
 
     @property
     def log_time_ns(self) -> int:
@@ -69,24 +69,24 @@ async def _wait(sequence: int, timeout_s: float) -> None:
 @pytest.fixture
 def past(tmp_path: Path) -> Iterator[Past]:
     world, store = make_world(), new_store(tmp_path)
-    originals = DuplicateLookup(kernel=world.kernel, store=store, wait=_wait)
-    yield Past(world, store, originals)
-    originals.close()
+    duplicate_lookup = DuplicateLookup(kernel=world.kernel, store=store, wait=_wait)
+    yield Past(world, store, duplicate_lookup)
+    duplicate_lookup.close()
     store.close()
 
 
 async def test_too_late_is_returned_only_after_log_time_passes_expiry(past: Past) -> None:
     until_ns = past.log_time_ns + SECOND_NS
     late = past.envelope(1, until_ns)
-    assert await past.originals.by_header([late]) == [Code.OVERLOADED]
-    assert past.originals.undecided_until_ns == until_ns
+    assert await past.duplicate_lookup.by_header([late]) == [Code.OVERLOADED]
+    assert past.duplicate_lookup.undecided_until_ns == until_ns
     past.order(past.envelope(2, until_ns + 60 * SECOND_NS), until_ns - 1)
     assert past.log_time_ns == until_ns  # a block at exactly this time would execute it
-    assert await past.originals.by_header([late]) == [Code.OVERLOADED]
+    assert await past.duplicate_lookup.by_header([late]) == [Code.OVERLOADED]
     past.order(past.envelope(3, until_ns + 60 * SECOND_NS), until_ns)
-    assert await past.originals.by_header([late]) == [Code.TOO_LATE]
+    assert await past.duplicate_lookup.by_header([late]) == [Code.TOO_LATE]
     lacks_old_log(past.store)
-    assert await past.originals.by_header([late]) == [Code.UNAVAILABLE]
+    assert await past.duplicate_lookup.by_header([late]) == [Code.UNAVAILABLE]
 
 
 async def test_lookup_in_damaged_segment_returns_unavailable(
@@ -100,8 +100,8 @@ async def test_lookup_in_damaged_segment_returns_unavailable(
     monkeypatch.setattr(past.store, "uses_of_id", lambda *_: [(1, b"")])
     monkeypatch.setattr(past.store, "index_of_sequence", lambda _: 1)
     monkeypatch.setattr(past.store, "payload", damaged)
-    assert await past.originals.by_header([past.envelope(1, until_ns)]) == [Code.UNAVAILABLE]
-    assert past.originals._read([1, 2], []) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
+    assert await past.duplicate_lookup.by_header([past.envelope(1, until_ns)]) == [Code.UNAVAILABLE]
+    assert past.duplicate_lookup._read([1, 2], []) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
 
 
 async def test_expired_duplicate_that_is_not_yet_indexed_returns_overloaded(past: Past) -> None:
@@ -110,14 +110,14 @@ async def test_expired_duplicate_that_is_not_yet_indexed_returns_overloaded(past
     late = past.envelope(1, until_ns)
     past.order(late, until_ns)
     assert past.log_time_ns > until_ns
-    assert await past.originals.by_header([late]) == [Code.OVERLOADED]
+    assert await past.duplicate_lookup.by_header([late]) == [Code.OVERLOADED]
 
 
 async def test_expired_envelope_with_bad_signature_causes_no_wait(past: Past) -> None:
     late = bytearray(past.envelope(1, past.log_time_ns + SECOND_NS))
     late[130] ^= 1  # invalidates the signature
-    assert await past.originals.by_header([bytes(late)]) == [Code.BAD_SIGNATURE]
-    assert past.originals.undecided_until_ns == 0
+    assert await past.duplicate_lookup.by_header([bytes(late)]) == [Code.BAD_SIGNATURE]
+    assert past.duplicate_lookup.undecided_until_ns == 0
 
 
 @pytest.mark.thorough
@@ -145,4 +145,4 @@ async def test_idle_ledger_ticks_to_resolve_expired_envelope(tmp_path: Path) -> 
             with pytest.raises(errors.TooLate):
                 await client.submit(late, deadline_s=20)
             assert node.kernel.status().min_next_timestamp_ns > late.valid_until_ns
-            assert node.originals.undecided_until_ns == late.valid_until_ns
+            assert node.duplicate_lookup.undecided_until_ns == late.valid_until_ns

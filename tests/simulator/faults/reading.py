@@ -48,7 +48,7 @@ def a_new_leader_answers_reads_at_once(patch: pytest.MonkeyPatch) -> None:
         try:
             ask(replica, context)
         except ReadNotReady:
-            replica._reads.complete_round(context, replica._consensus.commit_index)
+            replica._read_batcher.complete_round(context, replica._consensus.commit_index)
 
     patch.setattr(Replica, "_request_read_index", ask_or_answer)
 

@@ -60,7 +60,7 @@ def the_sdk_takes_silence_for_a_refusal(patch: pytest.MonkeyPatch) -> None:
     give_up = PendingEnvelope.give_up
 
     def forget(waiting: PendingEnvelope[Any], reason: str) -> None:
-        waiting.doubt = waiting.under_way = False
+        waiting.is_in_doubt = waiting.in_flight = False
         give_up(waiting, reason)
 
     patch.setattr(PendingEnvelope, "give_up", forget)

@@ -220,11 +220,11 @@ async def a_learner_lacks_much(simulation: Simulation) -> None:
     await change(simulation, NodeRole.LEARNER, 4)
     await simulation.sleep(5.0)
     leader = await simulation.leader()
-    if leader.running.replica.fitness.is_caught_up(4):
+    if leader.running.replica.eligibility.is_caught_up(4):
         simulation.checks.fail("node 4 may vote, and has no log")
     simulation.network.repair()
     await simulation.until(
-        lambda: leader.running.replica.fitness.is_caught_up(4), "node 4 keeps up"
+        lambda: leader.running.replica.eligibility.is_caught_up(4), "node 4 keeps up"
     )
     await change(simulation, NodeRole.VOTER, 4)
 

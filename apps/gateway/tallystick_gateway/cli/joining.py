@@ -26,7 +26,7 @@ from tallystick import (
     read_key_file,
     write_key_file,
 )
-from tallystick.base.blocking_calls import waits
+from tallystick.base.blocking_calls import blocking
 from tallystick.environment import MACHINE
 from tallystick.profile import KEYS_DIRECTORY, load_signer
 from tallystick.texts.address_book import AccountEntry, require_name
@@ -402,7 +402,7 @@ def _set_budget(
     if counts_all:
         known = budgets.by_key(client.limits(), unit).get(key, {})
         budget = {period: None for period in budgets.WINDOWS if period not in known} | dict(budget)
-    waits(budgets.set_own_budget)(client, key, unit, budget, zone)
+    blocking(budgets.set_own_budget)(client, key, unit, budget, zone)
 
 
 def _describe_budget(opened: Session, budget: Budget, payer: AccountId) -> str:
@@ -446,7 +446,7 @@ def _cover(opened: Session, hub: HubTerms, team_key: str, files: dict[str, Path]
     outside = {name: key for name, key in listed.items() if key not in held}
     for name, key in keys.items():
         if key.public_key in active:
-            chain = waits(ledger_reads.delegation_chain)(client, Signer(key, client.principal))
+            chain = blocking(ledger_reads.delegation_chain)(client, Signer(key, client.principal))
             if len(chain) == 1:
                 client.keys.delegate(key.public_key, parent)
             elif parent not in chain:

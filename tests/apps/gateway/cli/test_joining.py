@@ -197,7 +197,7 @@ def test_an_inviter_cannot_win_a_race_with_the_checks(at):
     """The inviter adds a key after each listing, and uses it before it is revoked."""
     original, rounds = Connection.make, []
     with at.inviter() as first:
-        liar, signers = first._twin, [first.signer]
+        liar, signers = first._async_object, [first.signer]
 
         async def make(self, *arguments, **options):
             if self is not liar._connection and len(rounds) < 2:
