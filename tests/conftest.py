@@ -9,6 +9,7 @@ The plugins below select a tier, divide the tests among workers, and fork the pr
 import gc
 import os
 import signal
+import sys
 import time
 from collections.abc import Generator
 from pathlib import Path
@@ -82,8 +83,14 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 
 def pytest_runtest_logfinish() -> None:
-    """Restores Ctrl-C, whose handler uvloop keeps after a server's command has run in a test."""
+    """Undoes what a server's command does to the process in which a test runs it.
+
+    uvloop keeps the handler of Ctrl-C, and a node's guard would ignore later tests' clock jumps.
+    """
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    if module := sys.modules.get("tallystick_node.environment"):
+        clock = module.Environment.wall_clock
+        clock._offset_ns = clock._jump = clock._before_step_back = None
 
 
 def pytest_collection_finish() -> None:
