@@ -308,10 +308,10 @@ class Node:
             checkpoint_every_bytes=self.config.work.checkpoint_every_bytes,
             threads=self.config.work.threads(processor_count()),
             environment=self._environment,
-            charge=self.write_quota.charge,
+            count_quota=self.write_quota.charge,
             on_new_nodes=self._on_new_nodes,
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
-            is_next=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
+            may_apply_now=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
             fetch_citations=self.archive.citations.fetch_for_apply if self.archive else None,
         )
 

@@ -408,7 +408,7 @@ class Connection:
         except TooLate as error:
             submission = _DraftSubmission(self, methodcaller("add", record), signer, time)
             submission.valid_until_ns = unsigned.valid_until_ns
-            return await self._resend(submission, error)
+            return await self._replace_expired(submission, error)
         if receipt.result_bytes or self._confirmer.is_ahead(receipt.timestamp_ns):
             return await self._check_receipt(receipt, self.draft_like(record, who), time)
         return receipt
@@ -418,7 +418,7 @@ class Connection:
         try:
             receipt = await submission.wait()
         except TooLate as error:
-            return await self._resend(submission, error)
+            return await self._replace_expired(submission, error)
         if receipt.result_bytes or self._confirmer.is_ahead(receipt.timestamp_ns):
             return await self._check_receipt(receipt, submission.draft(), submission.time)
         return receipt
@@ -427,7 +427,7 @@ class Connection:
         """Whether `complete` would return this receipt at once."""
         return not receipt.result_bytes and not self._confirmer.is_ahead(receipt.timestamp_ns)
 
-    async def _resend(self, submission: Submission, error: TooLate) -> Receipt:
+    async def _replace_expired(self, submission: Submission, error: TooLate) -> Receipt:
         """Sends a submission once more if it expired because the local clock lags, or raises.
 
         Several nodes have confirmed that the first envelope will never be committed, and the second
@@ -470,7 +470,7 @@ class Connection:
         """Builds and submits an envelope, and raises if any record is rejected.
 
         Returns the result of `fill`, and the receipt. `fill` may be called twice, with different
-        drafts: see `_resend`.
+        drafts: see `_replace_expired`.
         """
         submission = _DraftSubmission(self, fill, signer, TimeLeft(deadline_s), atomic, valid_for_s)
         submission.send()

@@ -253,10 +253,8 @@ class Proofs(Resource):
             raise InvalidArgument(
                 f"Invalid log sizes: {old_size} and {size}. The log has {latest.size} envelopes."
             )
-        history, within_s = (
-            self._connection.members.history,
-            self._connection.read_timeout_s(deadline_s),
-        )
+        history = self._connection.members.history
+        within_s = self._connection.read_timeout_s(deadline_s)
         request = ledger_pb2.GetCheckpointRequest(size=size, old_size=old_size)
         try:
             answer = await self._connection.reader.call(GET_CHECKPOINT, request, None, within_s)

@@ -105,12 +105,12 @@ class Applier:
         checkpoint_every_bytes: Minimum amount of log to apply between two snapshots.
         threads: Number of threads that verify voucher signatures.
         environment: Provides workers and a clock.
-        charge: Called with each block that is less than a day old, before it is applied.
+        count_quota: Called with each block that is less than a day old, before it is applied.
         on_new_nodes: Called on the event loop with the node table when a block changes it, before
             `on_applied`.
         is_awaited: Returns whether a request is waiting for committed entries. A request that
             starts waiting calls `flush_batch`.
-        is_next: Returns whether no message or write should go first, because the node is the leader
+        may_apply_now: Returns whether no message or write should go first, because the node is the leader
             and its whole log is committed.
         fetch_citations: Called on the event loop with a block that needs the archive, and with a
             callback for when its citations are stored.
@@ -125,10 +125,10 @@ class Applier:
     checkpoint_every_bytes: int
     threads: int
     environment: Environment
-    charge: Callable[[bytes], None] = lambda _: None
+    count_quota: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
     is_awaited: Callable[[], bool] = lambda: True
-    is_next: Callable[[], bool] = lambda: False
+    may_apply_now: Callable[[], bool] = lambda: False
     fetch_citations: Callable[[bytes, Callable[[], None]], None] | None = None
 
     def __post_init__(self) -> None:
@@ -167,7 +167,7 @@ class Applier:
         if not (is_first and 0 < len(entries) <= GATHERED_BLOCKS) or size_bytes > SMALL_WORK_BYTES:
             for _ in entries:
                 self._worker.put(self._apply_next)
-        elif self.is_next():
+        elif self.may_apply_now():
             self._apply_fast_path(entries)
         else:  # let this iteration's network sends and disk writes go first
             self._loop.call_soon(self._apply_fast_path, entries)
@@ -213,7 +213,7 @@ class Applier:
             payload
             and self.environment.clock_ns() - block_header(payload).timestamp_ns < _CHARGED_NS
         ):
-            self.charge(payload)  # first, because the block may evict a key that signed in it
+            self.count_quota(payload)  # first, because the block may evict a key that signed in it
         started_s = time.perf_counter()
         try:
             applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)

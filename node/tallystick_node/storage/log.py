@@ -17,7 +17,7 @@ Invariants:
 2. A committed entry is never deleted or rewritten with different bytes (see `restore_payloads`).
 3. The state row's group number is never below the sync mark.
 
-Only the persist thread may call `write` and `sync`. A failure terminates the process, because the
+Only `Persister` may call `write` and `sync`. A failure terminates the process, because the
 OS may have dropped the dirty pages and a retry would prove nothing. Any thread may read.
 """
 

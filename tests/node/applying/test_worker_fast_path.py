@@ -218,7 +218,7 @@ async def test_small_block_apply_is_deferred_unless_no_output_is_pending(
     applier.put(applying.entries[:1])
     assert applier.applied_index == 0
     await applying.hear(1, 1)
-    applier.is_next = lambda: True
+    applier.may_apply_now = lambda: True
     applier.put(applying.entries[1:2])
     assert applying.heard.get_nowait() == 2
     applying.heavy = {applying.entries[2].payload}
