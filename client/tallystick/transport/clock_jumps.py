@@ -23,18 +23,19 @@ class JumpReports:
 
     Attributes:
         left_ms: The time left according to the latest ID_IN_FUTURE, or 0 before one.
+        ends_in_time: Whether the latest report says that the jump ends before the envelope does.
         outlasting: The addresses of the nodes that will ignore the jump until the envelope expires.
     """
 
     left_ms: int = 0
+    ends_in_time: bool = False
     outlasting: set[str] = field(default_factory=set)
 
     def add(self, source: str, left_ms: int, valid_for_ns: int) -> None:
         # The payer's clock may be a little ahead of the node's.
-        if left_ms and left_ms * 1_000_000 > valid_for_ns + MAX_ID_AHEAD_NS:
+        self.ends_in_time = left_ms * 1_000_000 <= valid_for_ns + MAX_ID_AHEAD_NS
+        if not self.ends_in_time:
             self.outlasting.add(source)
-        else:
-            self.outlasting.discard(source)
 
     @property
     def is_confirmed(self) -> bool:

@@ -235,16 +235,12 @@ class AttemptResult:
 
 
 def apply_response(
-    batch: list[PendingEnvelope[Receipt]],
-    response: wire.SubmitResponse,
-    now_ns: int | None = None,
-    source: str = "",
+    batch: list[PendingEnvelope[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
 ) -> AttemptResult:
     """Applies a Submit response to the envelopes of its batch, and returns whether and how to
     retry.
 
     Resolves envelopes with a final outcome. `now_ns` is the Unix time of arrival, by default now.
-    `source` is the node's address, or empty if it is known only from another node's hint.
     """
     attempt = AttemptResult(
         retry_after_s=response.retry_after_ms / 1000,
@@ -264,7 +260,7 @@ def apply_response(
         return record_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
     for pending, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
         if code and code < FIRST_RESULT_CODE:
-            _handle_rejection(pending, code, response, source, attempt)
+            _handle_rejection(pending, code, response, attempt)
             continue
         # A conflict that the leader finds at admission has no records in the log.
         is_unlogged = code == Code.ID_CONFLICT and not record_count
@@ -366,25 +362,26 @@ def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
     return ConnectionFailed(f"No node could be reached: {cause.rstrip('.')}.", advice=advice)
 
 
-def _record_clock_jump(
-    pending: PendingEnvelope[Receipt], response: wire.SubmitResponse, source: str, now_ns: int
-) -> JumpReports | None:
-    """Returns all reports for an envelope if this response reports a jump of the node's clock."""
-    left_ms = response.clock_jump_left_ms
-    if left_ms or pending.clock_jump:
+def record_clock_jump(
+    batch: Iterable[PendingEnvelope[Receipt]], witness: str, left_ms: int, now_ns: int
+) -> None:
+    """Records a node's report of a jump. Call it before `apply_response`.
+
+    `witness` is the node's address, or empty if only another node's hint has named it.
+    """
+    for pending in batch:
         pending.clock_jump = pending.clock_jump or JumpReports()
-        pending.clock_jump.add(source, left_ms, pending.signed.valid_until_ns - now_ns)
-    return pending.clock_jump if left_ms else None
+        pending.clock_jump.add(witness, left_ms, pending.signed.valid_until_ns - now_ns)
 
 
 def _handle_clock_jump(
-    pending: PendingEnvelope[Receipt], jump: JumpReports, source: str, attempt: AttemptResult
+    pending: PendingEnvelope[Receipt], jump: JumpReports, attempt: AttemptResult
 ) -> None:
     error = node_clock_jumped(jump.left_ms, pending.signed.envelope_id)
     pending.refusal, pending.cause = error.refusal, error.details
     if pending.is_in_doubt:
         attempt.in_doubt.append((pending, None))
-    elif source not in jump.outlasting:
+    elif jump.ends_in_time:
         attempt.needs_second_node = True  # so that a lying node cannot keep the envelope waiting
     elif jump.is_confirmed and places_only_holds(pending.signed.envelope[ENVELOPE_PREFIX_BYTES:]):
         unknown = as_outcome_unknown(error, pending.signed)
@@ -398,7 +395,6 @@ def _handle_rejection(
     pending: PendingEnvelope[Receipt],
     number: int,
     response: wire.SubmitResponse,
-    source: str,
     attempt: AttemptResult,
 ) -> None:
     """Handles an envelope that a node rejected without adding it to the log."""
@@ -409,10 +405,10 @@ def _handle_rejection(
         return
     storage_full = response.storage_full
     pending.disk_full_count = pending.disk_full_count + 1 if storage_full else 0
-    jump = _record_clock_jump(pending, response, source, attempt.responded_at_ns)
+    jump = pending.clock_jump if response.clock_jump_left_ms else None
     if jump and code == Code.ID_IN_FUTURE:
         jump.left_ms = response.clock_jump_left_ms
-        _handle_clock_jump(pending, jump, source, attempt)
+        _handle_clock_jump(pending, jump, attempt)
     elif storage_full and pending.is_in_doubt:
         pending.refusal = code
         pending.cause = FULL

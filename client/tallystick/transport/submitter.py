@@ -34,6 +34,7 @@ from tallystick.transport.submit_outcomes import (
     Verdict,
     apply_response,
     connection_error,
+    record_clock_jump,
 )
 from tallystick.transport.submit_retry_loop import Delivery, drop_finished
 from tallystick_ledger.codes import Code
@@ -258,8 +259,11 @@ class Submitter(Delivery[Receipt]):
                 response = await self._exchange(node, batch)
         else:
             response = await self._exchange(node, batch)
-        witness = node.address if node.address in self._pool.witnesses else ""
-        attempt = apply_response(batch, response, self._environment.now_ns(), witness)
+        now_ns = self._environment.now_ns()
+        if response.clock_jump_left_ms:
+            witness = node.address if node.address in self._pool.witnesses else ""
+            record_clock_jump(batch, witness, response.clock_jump_left_ms, now_ns)
+        attempt = apply_response(batch, response, now_ns)
         if not drop_finished(batch):
             return attempt
         in_doubt = {pending for pending, _ in attempt.in_doubt}

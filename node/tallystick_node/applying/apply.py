@@ -110,8 +110,8 @@ class Applier:
             `on_applied`.
         is_awaited: Returns whether a request is waiting for committed entries. A request that
             starts waiting calls `flush_batch`.
-        may_apply_now: Returns whether no message or write should go first, because the node is the leader
-            and its whole log is committed.
+        may_apply_now: Returns whether no message or write should go first, because the node is the
+            leader and its whole log is committed.
         fetch_citations: Called on the event loop with a block that needs the archive, and with a
             callback for when its citations are stored.
     """

@@ -8,7 +8,7 @@ from tests.client.transport.hostile_node import refusal
 from tallystick import InvalidEnvelope, NodeClockJumped, NoLeader, OutcomeUnknown, Stored
 from tallystick.results import OUTCOME
 from tallystick.transport.clock_jumps import JumpReports
-from tallystick.transport.submit_outcomes import PendingEnvelope, apply_response
+from tallystick.transport.submit_outcomes import PendingEnvelope, apply_response, record_clock_jump
 from tallystick_ledger.codes import Code
 from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 
@@ -60,6 +60,7 @@ async def test_a_follower_s_jump_does_not_hide_a_missing_leader():
     envelope = Stored(b"", b"", b"", 0, 1)
     pending = PendingEnvelope(envelope, asyncio.Future(), 0.0, is_single_node=True)
     outcome = OUTCOME.pack(Code.NOT_LEADER, 0, 0, 0, 0)
+    record_clock_jump([pending], "follower:1", 400_000, 0)
     apply_response([pending], SubmitResponse(outcome, clock_jump_left_ms=400_000))
     pending.give_up("the deadline passed")
     assert isinstance(pending.future.exception(), NoLeader)

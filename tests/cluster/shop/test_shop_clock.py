@@ -87,7 +87,7 @@ def test_jumps_under_traffic_leave_no_trace_and_a_lasting_step_is_accepted(place
                 eventually(lambda: "has jumped" in node_log.read_text())
                 if days == 730:  # commands that start now, and a round of the backup
                     assert "jumped 730.0 days" in place.run("gateway status", check=False)
-                    assert "may have jumped" in place.run("status -k auditor.key")
+                    assert "wrong_clock" in place.run("status -k auditor.key")
                     place.run("console link seller")
                     linked_ns = place.now_ns()
                     eventually(lambda x=linked_ns: place.shop.progress.complete_ns > x)
