@@ -17,7 +17,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import Client
-from tallystick.errors import ArchiveUnavailable, LedgerForked, TallystickError
+from tallystick.errors import (
+    AccessDenied,
+    ArchiveUnavailable,
+    LedgerForked,
+    LedgerRestored,
+    TallystickError,
+)
 from tallystick_admin.backup_sources import (
     Sources,
     agreed_checkpoint,
@@ -192,8 +198,16 @@ def _raise_if_diverged(client: Client, sources: Sources, known: str) -> None:
         return
     own = Note.parse(known)
     if not sources.skipped and {*sources.endpoints} <= {*client.endpoints}:
-        client.proofs.checkpoint(since=own, quorum=1)  # to which any node may respond
-    elif (agreed := agreed_checkpoint(client, sources, own)) and agreed.text != own.text:
+        try:
+            with suppress(AccessDenied):
+                client.proofs.checkpoint(since=own, quorum=1)
+        except LedgerForked as error:  # one node has responded, which may be lying
+            notes = client.proofs.notes(
+                Checkpoint.parse(own.text).size, endpoints=sources.endpoints
+            )
+            if isinstance(error, LedgerRestored) or all(each.text != own.text for each in notes):
+                raise
+    if (agreed := agreed_checkpoint(client, sources, own)) and agreed.text != own.text:
         raise LedgerForked(known, agreed.encode())
 
 

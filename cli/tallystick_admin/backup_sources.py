@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
@@ -74,14 +75,24 @@ def find_sources(
     client.proofs.members(deadline_s=_ANSWER_WITHIN_S)  # which also finds the current nodes
     needed = quorum or client.node_history.newest.majority
     until_s = time.monotonic() + _MOMENT_S
+    may_be_misled = bool(used.decisions and client.node_history.newest.number)
+
+    def from_profile() -> Sources:
+        """Ignores the client's members, which it may have taken from the old ledger."""
+        nodes = statuses_at(client, client.configured_endpoints, _ANSWER_WITHIN_S)
+        return _choose(client, nodes, used, quorum or max(own_majority or needed, min(2, needed)))
+
     try:
         sources = _choose(client, client.rules(deadline_s=_ANSWER_WITHIN_S).nodes, used, needed)
     except (BackupError, TallystickError):
-        if not (used.decisions and client.node_history.newest.number):
+        if not may_be_misled:
             raise
-        # The client may have taken its members and their addresses from the old ledger.
-        nodes = statuses_at(client, client.configured_endpoints, _ANSWER_WITHIN_S)
-        return _choose(client, nodes, used, quorum or max(own_majority or needed, min(2, needed)))
+        return from_profile()
+    if may_be_misled and len(sources.endpoints) == needed:  # so that no single node is essential
+        with suppress(BackupError, TallystickError):
+            others = from_profile()
+            if others.decisions == sources.decisions and len(others.endpoints) > needed:
+                return others
     sizes, newest = dict(sources.sizes), max(sources.sizes.values())
     while sorted(sizes.values())[-needed] < newest and time.monotonic() < until_s:
         time.sleep(_MOMENT_S / 20)

@@ -35,11 +35,13 @@ class RunningNodes:
         membership: The newest membership that is known.
         statuses: The responses.
         ahead: The nodes that report records after the backup which no restore has discarded.
+        alias_count: How many responses may be from a node that is known by two addresses.
     """
 
     membership: Membership
     statuses: Sequence[NodeStatus] = ()
     ahead: Sequence[NodeStatus] = ()
+    alias_count: int = 0
 
     @property
     def _voters(self) -> set[int]:
@@ -62,7 +64,7 @@ class RunningNodes:
         Nobody may be able to stop an absent node, so then only the nodes that respond count.
         """
         majority = self.membership.majority
-        is_unproved = absent and len(self.statuses) < majority
+        is_unproved = absent and len(self.statuses) - self.alias_count < majority
         if len(self._voters) >= majority and not is_unproved:
             count = counted(len(self._voters), "node")
             raise InvalidArgument(
@@ -96,7 +98,9 @@ def find_running_nodes(found: Backup, profile: Path | None) -> RunningNodes:
             membership = max(membership, client.node_history.newest, key=lambda each: each.number)
         statuses = sorted(running.values(), key=lambda each: each.raft_id)
         ahead = [each for each in statuses if _is_ahead(client, each, found)]
-        return RunningNodes(membership, statuses, ahead)
+        lists = client.configured_endpoints, client.endpoints
+        distinct = max(len(running.keys() & each) for each in lists)
+        return RunningNodes(membership, statuses, ahead, len(running) - distinct)
     return RunningNodes(membership)
 
 

@@ -23,7 +23,11 @@ from google.protobuf.message import Message
 
 from tallystick import limits
 from tallystick.results import OUTCOME
-from tallystick.transport.direct_connection import DirectConnection, open_direct_connection
+from tallystick.transport.direct_connection import (
+    DirectConnection,
+    open_direct_connection,
+    raise_rpc_error,
+)
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
 from tallystick.transport.tls_failures import TlsFailure, tls_failure
@@ -382,14 +386,16 @@ class Node:
         channel = self._channel
         is_silent = True
         try:
-            answer = await call
+            response = await call
         except grpc.aio.AioRpcError as error:
             is_silent = _is_silence(error)
             self._should_reconnect |= error.code() is grpc.StatusCode.UNAVAILABLE
             raise
         else:
             is_silent = False
-            return answer
+            if response is None:  # what gRPC returns if it cannot decode the response
+                raise_rpc_error(grpc.StatusCode.INTERNAL, "the response is malformed")
+            return response
         finally:
             if channel is self._channel:
                 self._call_ended(is_silent=is_silent)

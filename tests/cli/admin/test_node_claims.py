@@ -61,6 +61,7 @@ def test_an_absent_node_that_invents_peers_only_causes_a_warning():
         running.require_ledger_down(())
     with pytest.raises(InvalidArgument, match="running ledger"):
         replace(running, statuses=[liar, status(1)]).require_ledger_down({3})
+    replace(running, statuses=[liar, liar], alias_count=1).require_ledger_down({3})
 
 
 async def test_a_rehearsed_decision_of_one_node_does_not_invalidate_the_real_one():

@@ -4,14 +4,16 @@ import asyncio
 import gc
 import math
 import weakref
+from dataclasses import replace
 
+import grpc.aio
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
 from tests.client.relay import Relay
 
 from tallystick import AsyncClient, OutcomeUnknown, limits
-from tallystick.transport.nodes import Node
+from tallystick.transport.nodes import GET_STATUS, Node
 from tallystick.transport.transfer_watch import TransferWatch
 
 ROWS = 600  # a large message
@@ -131,3 +133,9 @@ async def test_a_response_is_freed_without_the_cycle_collector() -> None:
         assert response() is None
     finally:
         gc.enable()
+
+
+async def test_an_undecodable_response_is_a_failed_call(market: Market) -> None:
+    method = replace(GET_STATUS, decode=lambda _: GET_STATUS.decode(b"\xff"))
+    with pytest.raises(grpc.aio.AioRpcError, match="malformed"):
+        await market.client._connection.pool.target.call(method, b"", None, 30)

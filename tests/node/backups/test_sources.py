@@ -10,7 +10,7 @@ import pytest
 from tests.node.backups.fake_ledger import FakeLedger
 
 from tallystick.errors import AccessDenied, LedgerForked, ProtocolError
-from tallystick_admin.backup import back_up
+from tallystick_admin.backup import _raise_if_diverged, back_up
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.backup_sources import confirmed_steps, find_sources
 from tallystick_admin.commands import backup as command
@@ -208,3 +208,22 @@ def test_a_long_run_catches_up_before_it_is_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(command, "_LONG_RUN_S", 0)
     command._copy_and_report(ledger, backup, pace, None)
     assert (backup.contents.tree.size, ledger.reports) == (3, 1)
+
+
+def test_the_old_ledger_s_members_cannot_make_a_lying_node_essential(backup, restored, monkeypatch):
+    ledger = SplitLedger(4, restored, restored, restored)
+    nodes, ledger.configured_endpoints = ledger.rules().nodes, ledger.endpoints
+    ledger.rules = lambda **_: SimpleNamespace(nodes=nodes[1:])  # the old ledger has removed node 1
+    ledger.node_history = SimpleNamespace(newest=SimpleNamespace(number=1, majority=2))
+    monkeypatch.setattr("tallystick_admin.backup_sources.statuses_at", lambda *_: nodes)
+    assert {*find_sources(ledger, UsedDecisions.of(backup), None).endpoints} == {"1", "2", "3"}
+
+
+@pytest.mark.parametrize("is_fork", [True, False])
+def test_one_node_cannot_end_a_backup_that_another_confirms(backup, is_fork):
+    copy(backup, ShortLedger(3))
+    ledger, known = SplitLedger(2, (), (), others="1"), backup.contents.checkpoint
+    lie = LedgerForked(known, known) if is_fork else AccessDenied("No.")
+    ledger.checkpoint = Mock(side_effect=lie)
+    _raise_if_diverged(ledger, find_sources(ledger, UsedDecisions.of(backup), None), known)
+    ledger.checkpoint.assert_called_once()
