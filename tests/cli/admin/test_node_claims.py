@@ -76,6 +76,6 @@ async def test_a_rehearsed_decision_of_one_node_does_not_invalidate_the_real_one
 
 
 async def test_one_node_cannot_deny_the_members_file():
-    reader = Mock(ask=AsyncMock(side_effect=AccessDenied("No.")))
+    reader = Mock(call=AsyncMock(side_effect=AccessDenied("No.")))
     connection = Mock(reader=reader, members=AsyncMock())
     assert await Proofs.members(Mock(_connection=connection)) is connection.members.file
