@@ -360,8 +360,12 @@ CLIENT_TIMEOUT_S: Final = 60.0
 IDLE_TIMEOUT_S: Final = 75.0
 # Beyond this many connections without a call, the oldest is closed.
 MAX_IDLE_CONNECTIONS: Final = 1_024
+# The service managers' timeouts in deploy/ allow for this much `stop_after_s`.
+MAX_STOP_AFTER_S: Final = 3_600
 # After `stop_after_s`, calls get this long to be charged and to send their error.
 STOP_MARGIN_S: Final = 5
+# After a response, a stopping gateway waits this long for a distant client's next request.
+REUSE_WAIT_S: Final = 2.0
 # Open files besides connections: ledger, journal, metrics and Python's own.
 OWN_FILES: Final = 256
 # One member's share of a front end's concurrent calls. An upload can take hundreds of calls, and

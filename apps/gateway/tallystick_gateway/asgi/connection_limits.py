@@ -112,6 +112,8 @@ class Connection(HttpToolsProtocol):
         self._has_served = self._is_in_body = False
         self._calls = 0  # the next one can start while the last one is cleaning up
         self._stalled: asyncio.TimerHandle | None = None
+        self._awaits_request_since = self.loop.time()
+        self._is_draining = False
 
     @contextmanager
     def busy(self, *, is_call: bool) -> Iterator[None]:
@@ -141,6 +143,24 @@ class Connection(HttpToolsProtocol):
         self._unset_keepalive_if_required()
         self.app_state.clear()
         self.scope = self.cycle = None  # type: ignore[assignment]
+
+    def shutdown(self) -> None:
+        """Closes the connection after a response that announces it, or once the client pauses.
+
+        uvicorn would close it unannounced, just when a busy client sends its next request.
+        """
+        self._is_draining = True
+        if getattr(self.cycle, "response_complete", True):
+            self._await_last_request()
+        elif not self.cycle.response_started:
+            self.end_keep_alive()
+
+    def end_keep_alive(self) -> None:
+        """Closes the connection now, or after the running request."""
+        super().shutdown()
+
+    def _await_last_request(self) -> None:
+        self.loop.call_at(self._awaits_request_since + limits.REUSE_WAIT_S, self.end_keep_alive)
 
     def data_received(self, data: bytes) -> None:
         """Parses received data in small slices, so that oversized headers are rejected early."""
@@ -213,6 +233,8 @@ class Connection(HttpToolsProtocol):
             self._refuse()
         if not self.parser.should_upgrade():
             super().on_headers_complete()
+            if self._is_draining:
+                self.end_keep_alive()
             return
         lines = [b"%s: %s\r\n" % each for each in self.headers if each[0] != b"upgrade"]
         if len(lines) == len(self.headers):  # CONNECT
@@ -255,6 +277,9 @@ class Connection(HttpToolsProtocol):
         if self._is_in_body and not self.transport.is_closing():
             self._discard_body()
         self._mark_idle()
+        self._awaits_request_since = self.loop.time()
+        if self._is_draining:
+            self._await_last_request()
 
     def pause_writing(self) -> None:
         """Disconnects a client that stops reading for too long."""

@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Final, Self
+from typing import Final, Self, cast
 
 import uvicorn
 import uvloop
@@ -309,5 +309,7 @@ class _HttpServer(uvicorn.Server):
         self.should_exit = True
         if self._serving is not None:
             await asyncio.wait([self._serving], timeout=self._stop_after_s)
+            for connection in list(self.server_state.connections):
+                cast("Connection", connection).end_keep_alive()
             self._abort_calls()
             await self._serving
