@@ -20,6 +20,7 @@ from tallystick_gateway.cli import audit, database, hub, joining, keys, provider
 from tallystick_gateway.cli.help_panels import PanelGroup
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
+from tallystick_gateway.limits import MAX_STOP_AFTER_S
 from tallystick_gateway.monitoring.problem_list import list_problems
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
@@ -183,6 +184,14 @@ def run(
     admin_listen: Annotated[
         str | None, typer.Option(help="Overrides the admin API's own address.")
     ] = None,
+    stop_after_s: Annotated[
+        int | None,
+        typer.Option(
+            min=0,
+            max=MAX_STOP_AFTER_S,
+            help="Overrides the seconds for which shutdown lets running calls finish.",
+        ),
+    ] = None,
 ) -> None:
     """Run the gateway until Ctrl-C or SIGTERM. With TALLYSTICK_GATEWAY_DATABASE, an empty directory
     becomes a replica.
@@ -194,6 +203,8 @@ def run(
     given = validate_settings(_InitOptions, addresses, "The options")
     replicas.prepare(directory)
     changes = given.model_dump(exclude_unset=True, exclude_none=True)
+    if stop_after_s is not None:
+        changes["stop_after_s"] = stop_after_s
     settings = Settings.load(directory).model_copy(update=changes)
     server.run(settings, releases_strangers=release, ready=_print_ready, workers=workers)
 

@@ -16,6 +16,7 @@ from tallystick import NameKind
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.limits import MAX_STOP_AFTER_S
 from tallystick_gateway.settings.console import Console
 from tallystick_gateway.settings.routes import Route
 from tallystick_gateway.settings.top_up import TopUp
@@ -98,7 +99,7 @@ class Settings(Section):
     max_calls: int = Field(default=1_000, gt=0)
     max_calls_each: int = Field(default=250, gt=0)
     max_abandoned: int = Field(default=10, gt=0, le=1_000_000)
-    stop_after_s: float = Field(default=20, ge=0, le=3_600)
+    stop_after_s: float = Field(default=20, ge=0, le=MAX_STOP_AFTER_S)
     name: Name = "default"
     region: Name | None = None
     database: str | None = Field(default=None, repr=False)
