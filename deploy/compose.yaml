@@ -1,5 +1,5 @@
 # Three nodes, the gateway and its console behind a TLS proxy, and Prometheus, on one machine.
-# docs/operations/deploy.md has the commands that set it up.
+# docs/operations/containers.md has the commands that set it up.
 name: tallystick
 
 # By default, Docker never rotates logs, and they share a disk with the nodes.

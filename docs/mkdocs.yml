@@ -79,6 +79,10 @@ nav:
   - Operate:
       - guides/first-year.md
       - operations/deploy.md
+      - operations/containers.md
+      - operations/capacity.md
+      - operations/restart.md
+      - operations/certificates.md
       - operations/load-balancers.md
       - operations/shop.md
       - operations/gateway-database.md

@@ -11,3 +11,7 @@ def section(page: str, heading: str) -> str:
     """Returns the text under a page's second-level heading, with its subsections."""
     _, text = (DOCS / page).read_text(encoding="utf-8").split(f"\n## {heading}\n")
     return text.partition("\n## ")[0]
+
+
+def prompted_commands(page: str) -> list[str]:
+    return re.findall(r"(?m)^\$ (.+)", page.replace("\\\n", ""))

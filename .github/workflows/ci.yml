@@ -93,7 +93,7 @@ jobs:
           docker compose build admin
           {
             echo 'tallystick() { docker compose run --rm -T admin "$@"; }'
-            sed -n '/^...console$/,/^...$/{/^[$ ] /s/^[$] //p;/^    /p}' ../docs/operations/deploy.md
+            sed -n '/^## Kubernetes/q;/^...console$/,/^...$/{/^[$ ] /s/^[$] //p;/^    /p}' ../docs/operations/containers.md
           } > "$RUNNER_TEMP/manual.sh"
           bash -eux "$RUNNER_TEMP/manual.sh"
           docker compose up --detach --wait

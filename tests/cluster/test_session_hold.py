@@ -1,4 +1,4 @@
-"""The example "One hold for many calls" of docs/operations/deploy.md runs on a real node."""
+"""The example "One hold for many calls" of docs/operations/capacity.md runs on a real node."""
 
 import runpy
 import textwrap
@@ -46,7 +46,9 @@ async def serve(request):
 
 
 async def test_one_hold_and_one_capture_pay_for_a_hundred_calls(home):
-    example = dict(FENCE.findall(section("operations/deploy.md", "Capacity planning")))["python"]
+    example = dict(FENCE.findall(section("operations/capacity.md", "One hold for many calls")))[
+        "python"
+    ]
     program = home / "example.py"
     program.write_text("async def main():\n" + textwrap.indent(example, "    "))
     alice, shop = (read_key_file(home / f"keys/{x}.key").signer() for x in ("alice", "shop"))

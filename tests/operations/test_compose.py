@@ -5,18 +5,17 @@ import json
 import re
 import shlex
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import httpx
 import pytest
-from aiohttp import web
 from tests.apps.gateway.fake_model import FakeModel
 from tests.cluster.nodes import until, until_async
-from tests.manual import section
+from tests.manual import prompted_commands, section
 from tests.operations.compose import Compose
-from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, run
+from tests.operations.model_server import model_server
+from tests.operations.network import ROUTER, Network, run
 
 pytestmark = [pytest.mark.operations, pytest.mark.extended]
 
@@ -26,10 +25,6 @@ VARIABLES = {
     "TALLYSTICK_GATEWAY_SECRET": "s" * 32,
     "TALLYSTICK_GATEWAY_ADMIN_TOKEN": ADMIN_TOKEN,
 }
-
-
-def prompted_commands(page: str) -> list[str]:
-    return re.findall(r"(?m)^\$ (.+)", page.replace("\\\n", ""))
 
 
 def follow_manual(compose: Compose, page: str) -> str:
@@ -57,22 +52,8 @@ def workflow_command(repository_root: Path, program: str) -> list[str]:
 
 def test_the_workflow_runs_the_commands_that_are_tested_here(repository_root: Path) -> None:
     script = run(*workflow_command(repository_root, "sed"), cwd=repository_root / "deploy")
-    tested = prompted_commands(section("operations/deploy.md", "Containers"))
+    tested = prompted_commands(section("operations/containers.md", "Docker Compose"))
     assert script.replace("\\\n", "").splitlines() == tested
-
-
-@asynccontextmanager
-async def model_server() -> AsyncIterator[FakeModel]:
-    """Serves a model on the Docker host. It pauses after two tokens, until `goes_on` is set."""
-    model, app = FakeModel(stops_at=2), web.Application()
-    app.router.add_route("*", "/{path:.*}", model.handle)
-    runner = web.AppRunner(app, shutdown_timeout=1)
-    await runner.setup()
-    await web.TCPSite(runner, ROUTER_ADDRESS, 8000).start()
-    try:
-        yield model
-    finally:
-        await runner.cleanup()
 
 
 async def streamed_call(model: FakeModel, api_key: str, authority: Path) -> list[dict]:
@@ -117,7 +98,7 @@ def scraped(network: Network) -> list[str]:
 async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
     repository_root: Path, tmp_path: Path
 ) -> None:
-    page = section("operations/deploy.md", "Containers")
+    page = section("operations/containers.md", "Docker Compose")
     async with AsyncExitStack() as stack:
         network = stack.enter_context(Network(tmp_path))
         compose = Compose(network, repository_root, tmp_path / "deploy", **VARIABLES)
@@ -127,7 +108,7 @@ async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
         await until_async(lambda: network.get("https://localhost/ready/gateway"), "the proxy")
         probe = workflow_command(repository_root, "curl")
         run(*network.on(ROUTER), *probe, env=network.environment)
-        model = await stack.enter_async_context(model_server())
+        model = await stack.enter_async_context(model_server(FakeModel(stops_at=2)))
         (api_key,) = re.findall(r"sk-tally-\S+", output)
         (in_volume,) = re.findall(r"proxy:/data/(\S+)", page)
         authority = compose.directory / "certificates" / in_volume
