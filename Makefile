@@ -71,6 +71,8 @@ REAL := .build/real
 IDENTITY := .build/identity/provider.mjs
 # Programs from conda-forge for `make test-operations`.
 OPERATIONS := .build/operations
+# Programs, stand-in base images and packages for `make test-containers`.
+CONTAINERS := .build/containers
 # ClickHouse's engine, with which these tests query an export.
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
@@ -255,6 +257,33 @@ $(OPERATIONS)/bin/weed:
 	@echo "==> SeaweedFS, Docker Compose and actionlint from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
 		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
+
+# Builds the image, and runs the Kubernetes manifests' pods in it. Needs root, and no registry.
+.PHONY: test-containers
+test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/kubernetes/bin/kubectl
+	@echo "==> image"
+	@$(BIN)/python -m tests.containers.image
+	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" $(BIN)/pytest -m containers \
+		tests/containers $(SUITE_FLAGS)
+
+$(CONTAINERS)/.stamp-debian:
+	@for program in buildah debootstrap ip nft bwrap; do \
+		command -v $$program >/dev/null || { \
+			echo "These tests need $$program. Run .ci/install-packages" >&2; exit 1; }; done
+	@echo "==> Debian, as a stand-in for the base images"
+	@rm -rf --one-file-system $(@D)/debian && mkdir -p $(@D)
+	@unshare --mount debootstrap --variant=minbase \
+		--include=python3-venv,python-is-python3,ca-certificates,netbase,tzdata \
+		bookworm $(@D)/debian >$(@D)/debian.log || { tail $(@D)/debian.log >&2; exit 1; }
+	@touch $@
+
+$(CONTAINERS)/kubernetes/bin/kubectl:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> Kubernetes and etcd from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubernetes" \
+		--override-channels --channel conda-forge \
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
 
 $(CHDB)/.stamp:
 	@echo "==> chdb"

@@ -40,6 +40,7 @@ PARTS: Final = {
     "browser": "test-browser",
     "faults": "test-faults",
     "operations": "test-operations",
+    "containers": "test-containers",
     "external": f"test-external EXTERNAL_DATA={shlex.quote(EXTERNAL_DATA)}",
     "fuzzers": "fuzz-again",
     "ageing": "test-ageing",
@@ -79,7 +80,7 @@ def has_passed(part: str, source: str) -> bool:
 
 def obstacle(part: str) -> str | None:
     """Returns why a part cannot run on this machine, or None if it can."""
-    if part == "operations" and os.geteuid() != 0:
+    if part in {"operations", "containers"} and os.geteuid() != 0:
         return "it needs root"
     if part == "external" and not Path(EXTERNAL_DATA).is_dir():
         return "it needs EXTERNAL_DATA, see tests/external/README.md"

@@ -16,7 +16,16 @@ from typing import Final
 
 import pytest
 
-SUITES: Final = ("thorough", "install", "faults", "real", "operations", "browser", "agents")
+SUITES: Final = (
+    "thorough",
+    "install",
+    "faults",
+    "real",
+    "operations",
+    "browser",
+    "agents",
+    "containers",
+)
 _SLOW: Final = ("extended", *SUITES)
 QUICK: Final = " and ".join(f"not {each}" for each in _SLOW)  # the default in pyproject.toml
 _TESTS: Final = Path(__file__).resolve().parent

@@ -47,7 +47,7 @@ jobs:
       - run: echo "$RUNNER_TEMP/bin" >> "$GITHUB_PATH"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
       - run: .ci/install-packages
-      # As root, because `make test-operations` creates network namespaces.
+      # As root, because the parts `operations` and `containers` create network namespaces.
       - run: >-
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
           make test-all PARTS=${{ matrix.part }} SEEDS="1 2 3 4 5"

@@ -9,7 +9,7 @@ import secrets
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -80,12 +80,22 @@ class Network(ExitStack):
 
     def publish(self, address: str, port: int, hosts: Sequence[str], target_port: int) -> None:
         """Forwards a port of the router. Connections go to each of `hosts` in turn."""
+        run(*self.on(ROUTER), program("nft"), self._rule(address, port, hosts, target_port))
+
+    def publish_only(self, ports: Iterable[tuple[str, int, Sequence[str], int]]) -> None:
+        """Replaces all forwarded ports atomically. Open connections keep their hosts."""
+        lines = ["flush chain ip nat published", *(self._rule(*each) for each in ports), ""]
+        run(*self.on(ROUTER), program("nft"), "-f", "-", input="\n".join(lines))
+
+    def unplug(self, host: str) -> None:
+        self._ip(host, "link set eth0 down")
+
+    def _rule(self, address: str, port: int, hosts: Sequence[str], target_port: int) -> str:
         turns = ", ".join(f"{turn} : {self.addresses[host]}" for turn, host in enumerate(hosts))
-        rule = (
+        return (
             f"add rule ip nat published ip daddr {address} tcp dport {port} "
             f"dnat to numgen inc mod {len(hosts)} map {{ {turns} }} : {target_port}"
         )
-        run(*self.on(ROUTER), program("nft"), rule)
 
     def on(self, host: str) -> list[str]:
         """Returns the words that run a command on a host."""

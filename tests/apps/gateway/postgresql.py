@@ -1,4 +1,4 @@
-"""Runs a private PostgreSQL server on loopback, which a test can kill and restart."""
+"""Runs a private PostgreSQL server, by default on loopback, which a test can kill and restart."""
 
 import atexit
 import os
@@ -22,7 +22,6 @@ from tallystick_cluster.layout import free_addresses
 USER, PASSWORD = "tallystick", "password-of-the-tests"
 _START_S = 120
 _SETTINGS = {
-    "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",
     "fsync": "off",  # a killed process loses nothing that it has written
     "shared_buffers": "16MB",
@@ -33,12 +32,12 @@ _SETTINGS = {
 class PostgreSQL:
     """A server with its data in `directory`. PostgreSQL refuses to run as root."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, address: str = "") -> None:
         self._programs = _find_programs()
         self._directory = directory
         self._process: subprocess.Popen[bytes] | None = None
         self._databases = 0
-        (self._address,) = free_addresses(1)
+        self._address = address or free_addresses(1)[0]
         self._options: dict[str, Any] = {"cwd": directory, "stdin": subprocess.DEVNULL}
         if os.geteuid() == 0:
             users = {each.pw_name: each for each in pwd.getpwall()}
@@ -52,6 +51,8 @@ class PostgreSQL:
         options = f"-D data -U {USER} -A scram-sha-256 --pwfile password -E UTF8 --no-locale -N"
         initdb = self._spawn("initdb", *options.split())
         assert initdb.wait() == 0, self._log
+        with (self._directory / "data/pg_hba.conf").open("a") as rules:
+            rules.write("host all all samenet scram-sha-256\n")
 
     def create_database(self) -> str:
         """Creates an empty database, and returns its URL."""
@@ -63,7 +64,8 @@ class PostgreSQL:
 
     def start(self) -> None:
         """Starts the server, and waits until it accepts connections."""
-        settings = _SETTINGS | {"port": self._address.rpartition(":")[2]}
+        host, _, port = self._address.rpartition(":")
+        settings = _SETTINGS | {"listen_addresses": host, "port": port}
         options = (f"--{name}={value}" for name, value in settings.items())
         self._process = self._spawn("postgres", "-D", "data", *options)
         self._wait_for(self._process, self._url("postgres"))
@@ -130,10 +132,10 @@ class PostgreSQL:
 
 
 @contextmanager
-def running() -> Iterator[PostgreSQL]:
+def running(address: str = "") -> Iterator[PostgreSQL]:
     """Yields a running server. Its data is outside pytest's directories, which are private."""
     with tempfile.TemporaryDirectory(prefix="tallystick-postgresql-") as directory:
-        server = PostgreSQL(Path(directory))
+        server = PostgreSQL(Path(directory), address)
         subprocess.run(["cp", "-a", f"{_prepared_server().name}/data", directory], check=True)
         try:
             server.start()
