@@ -259,12 +259,13 @@ $(OPERATIONS)/bin/weed:
 		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
 
 # Builds the image, and runs the Kubernetes manifests' pods in it. Needs root, and no registry.
+# Buildah leaves its storage mounted, so it gets a mount namespace.
 .PHONY: test-containers
 test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/kubernetes/bin/kubectl
 	@echo "==> image"
-	@$(BIN)/python -m tests.containers.image
-	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" $(BIN)/pytest -m containers \
-		tests/containers $(SUITE_FLAGS)
+	@unshare --mount $(BIN)/python -m tests.containers.image
+	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" unshare --mount \
+		$(BIN)/pytest -m containers tests/containers $(SUITE_FLAGS)
 
 $(CONTAINERS)/.stamp-debian:
 	@for program in buildah debootstrap ip nft bwrap; do \
