@@ -66,7 +66,7 @@ async def open_shop(
 
 async def check_balance(cluster: Cluster, namespace: str, callers: Callers) -> None:
     shown = await cluster.type(namespace, "tallystick account show acme.usd --json")
-    assert str(int((50 - sum(callers.costs)) * 10**9)) in shown
+    assert str(int((50 - sum(callers.costs)) * 10**9)) in re.findall(r"\d+", shown)
 
 
 def pods(cluster: Cluster, app: str) -> list[dict]:
