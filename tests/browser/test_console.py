@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from openai import OpenAI
-from tests.apps.console.browsing import steps
+from tests.apps.console.browsing import exact_steps, steps
 from tests.apps.gateway.processes import TALLYSTICK
 from tests.browser.tour import chromium, click, every_page, log_in, new_page, variants
 
@@ -53,7 +53,7 @@ def with_key(browser, dev, key):
 
 def available(page) -> int:
     click(page, "link", "Overview")
-    return steps(page.locator("dt:text-is('Available') + dd").inner_text())
+    return exact_steps(page.locator(".tiles > div", has_text="Available").inner_text())
 
 
 def test_console_works_from_first_login_to_refund(browser, dev, tmp_path):
@@ -129,7 +129,7 @@ def test_one_code_redeemed_from_many_browsers_at_once_credits_once(browser, dev,
         page.request.post(f"{dev.console_url}login", form={"secret": key}, headers=same_origin)
         page.goto(f"{dev.console_url}top-up")
         page.get_by_label("Redemption code").fill(code)
-    before = sum(steps(each.locator(".figure").inner_text()) for each in pages[:2])
+    before = sum(exact_steps(each.locator(".tiles").inner_text()) for each in pages[:2])
     at_ms = pages[0].evaluate("Date.now()") + 5_000
     submit = "() => document.querySelector('main form').submit()"
     for page in pages:

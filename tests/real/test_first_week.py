@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import httpx
 import pytest
-from tests.apps.console.browsing import steps
+from tests.apps.console.browsing import exact_steps, steps
 from tests.browser.tour import chromium, click, log_in, new_page, submit
 from tests.cluster.shop_guide import run, running_shop
 from tests.real import identity_provider as idp
@@ -75,7 +75,8 @@ def stranger_signs_up(shop, seller, page):
     submit(page, "Redeem", code=code)
     cost = shop.cost(key)
     click(page, "link", "Overview")
-    assert steps(tile(page, "Available")) == 10 * 10**9 - cost
+    available = page.locator(".tiles > div", has_text="Available").inner_text()
+    assert exact_steps(available) == 10 * 10**9 - cost
     return key
 
 

@@ -58,6 +58,11 @@ def steps(amount: str) -> int:
     return int(whole + fraction.ljust(9, "0"))
 
 
+def exact_steps(tile_text: str) -> int:
+    """Returns a tile's amount in minor units, from its note if the figure is rounded."""
+    return steps(re.search(r"\S+ USD", tile_text.rpartition("Exactly")[2])[0])
+
+
 def text_of(browser, path):
     """Returns a page's text, once it no longer asks to be loaded again."""
     deadline = time.monotonic() + 60

@@ -1,7 +1,7 @@
 """What the auditor's pages show: totals that are compared with the ledger, and the audit log.
 
 Nodes log every read of an AUDIT key, and drop the oldest entries when that log is full. So one
-update takes a few reads, however many accounts there are.
+update takes a few reads, and one more for 1,000 grants or accounts with credit.
 """
 
 import time
@@ -26,6 +26,7 @@ from tallystick_cli.support.record_descriptions import Names
 from tallystick_cli.support.report_period import Period
 from tallystick_cli.support.session import Session, UnitFormat
 from tallystick_console import limits
+from tallystick_console.auditor.supply import Supply, find_borrowers, read_supplies
 from tallystick_console.auditor.totals import Totals
 from tallystick_ledger.ids import NO_ID, AccountId
 from tallystick_ledger.state_rows import AccountRow
@@ -33,12 +34,11 @@ from tallystick_ledger.state_rows import AccountRow
 
 @dataclass(frozen=True, slots=True)
 class UnitTotals:
-    """The money of a unit. `agrees` compares it with the unit's issuance account."""
+    """The money of a unit. `agrees` compares its records with its issuance account."""
 
     unit: UnitFormat
     issuer: str
-    issued: int
-    burned: int
+    supply: Supply
     agrees: bool
 
 
@@ -86,10 +86,14 @@ class AuditSync:
             if self.totals.next_sequence > restore.last_sequence + 1:
                 self.totals = Totals(self.totals.source)
             self.totals.epoch = restore.epoch
-        totals = self.totals
+        totals, client = self.totals, self._opened.client
+        if totals.borrowers is None:
+            totals.borrowers = find_borrowers(client, totals.units())
+            totals.save(self._path)
         self._catch_up()
         before = {account: totals.posted(account) for account in totals.amounts}
-        rows = self._read(before)
+        rows = self._read({*before, *totals.units()})
+        supplies = read_supplies(client, totals.units(), totals.borrowers)
         self._catch_up()
         differing = set()
         for account, least in before.items():
@@ -99,9 +103,8 @@ class AuditSync:
             if not all(a <= b <= c for a, b, c in zip(least, found, most, strict=True)):
                 differing.add(account)
         named = {key.split()[1] for key in totals.usage} | {x for x, _ in totals.grants.values()}
-        units = totals.amounts.keys() - totals.grants.keys()
-        self._read((named | units) - self._rows.keys())
-        return self._summarize(differing)
+        self._read(named - self._rows.keys())
+        return self._summarize(supplies, differing)
 
     def _catch_up(self) -> None:
         totals, saved_at = self.totals, time.monotonic()
@@ -121,7 +124,7 @@ class AuditSync:
         self._rows |= found
         return found
 
-    def _summarize(self, differing: set[str]) -> AuditSummary:
+    def _summarize(self, supplies: dict[str, Supply], differing: set[str]) -> AuditSummary:
         totals, opened = self.totals, self._opened
         names = {each.hex(): name for name, each in reversed(opened.book.principals.items())}
 
@@ -135,16 +138,16 @@ class AuditSync:
                 row.unit.hex() if row else "?", 0
             )
 
-        money, subsidies = [], []
-        for account, amounts in totals.amounts.items():
-            (debits, credits_), agrees = totals.posted(account), account not in differing
-            if account in totals.grants:
-                pool, grantee = totals.grants[account]
-                who = account, owner(pool), names.get(grantee, grantee), unit(pool)
-                spent = amounts["budget"], amounts.get("paid", 0), credits_ - debits
-                subsidies.append(Subsidy(*who, *spent, agrees))
-            else:
-                money.append(UnitTotals(unit(account), owner(account), debits, credits_, agrees))
+        money = [
+            UnitTotals(unit(account), owner(account), supply, account not in differing)
+            for account, supply in supplies.items()
+        ]
+        subsidies = []
+        for account, (pool, grantee) in totals.grants.items():
+            amounts, (debits, credits_) = totals.amounts[account], totals.posted(account)
+            who = account, owner(pool), names.get(grantee, grantee), unit(pool)
+            spent = amounts["budget"], amounts.get("paid", 0), credits_ - debits
+            subsidies.append(Subsidy(*who, *spent, account not in differing))
         ids = {each for key, used in totals.usage.items() for each in (key.split()[2], *used)}
         found = opened.client.names.get(ids - {NO_ID.hex()})
         texts = {name.hex(): each.text for name, each in found.items()}  # joins providers' names

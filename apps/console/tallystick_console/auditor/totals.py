@@ -17,11 +17,23 @@ from tallystick.reading.posting import GIVES_BACK, OF_EFFECTS
 from tallystick.texts.text_files import write_text
 from tallystick.texts.timestamps import in_zone
 from tallystick_ledger.ids import NO_ID, issuance_account
-from tallystick_ledger.records import Burn, Capture, Grant, Issue, Kind, Meter, ServedUsage
+from tallystick_ledger.records import (
+    Burn,
+    Capture,
+    Ceiling,
+    CreditLimit,
+    Grant,
+    Issue,
+    Kind,
+    Meter,
+    ServedUsage,
+)
 from tallystick_ledger.results import Cause, Effect
 
 _VERSION: Final = 1
-_DECODED: Final = frozenset({Kind.ISSUE, Kind.BURN, Kind.GRANT, Kind.METER, Kind.CAPTURE})
+_DECODED: Final = frozenset(
+    {Kind.ISSUE, Kind.BURN, Kind.CEILING, Kind.CREDIT_LIMIT, Kind.GRANT, Kind.METER, Kind.CAPTURE}
+)
 _NAMES_PAYEE: Final = (Cause.CAPTURE, Cause.CLAIM, Cause.RELEASE)
 
 
@@ -37,6 +49,8 @@ class Totals:
         usage: The quantity of each meter, by `MONTH PAYEE REGION`.
         holds: The payee and the usage so far, of holds that are partly captured.
         epoch: The ledger's restore epoch when the records were read.
+        borrowers: The unit of each account that has a credit limit. None if a release before 0.9.0
+            saved the totals.
     """
 
     source: str
@@ -46,19 +60,25 @@ class Totals:
     usage: dict[str, dict[str, int]] = field(default_factory=dict)
     holds: dict[str, tuple[str, dict[str, int]]] = field(default_factory=dict)
     epoch: int = 0
+    borrowers: dict[str, str] | None = field(default_factory=dict)
 
     @classmethod
     def load(cls, path: Path, ledger_id: bytes, zone: tzinfo) -> Self:
         """Returns the saved totals, or empty ones if they are missing, damaged or not valid."""
         source = f"{_VERSION} {ledger_id.hex()} {zone}"
         try:
-            saved = cls(**json.loads(path.read_bytes()))
+            saved = cls(**{"borrowers": None, **json.loads(path.read_bytes())})
         except (OSError, ValueError, TypeError):
             return cls(source)
         return saved if saved.source == source else cls(source)
 
     def save(self, path: Path) -> None:
         write_text(path, json.dumps(vars(self)), mode=0o600)
+
+    def units(self) -> list[str]:
+        """Returns the units that have money, credit or a ceiling."""
+        issued = (each for each in self.amounts if each not in self.grants)
+        return [*dict.fromkeys((*issued, *(self.borrowers or {}).values()))]
 
     def posted(self, account: str) -> tuple[int, int]:
         amounts = self.amounts[account]
@@ -77,6 +97,13 @@ class Totals:
             case Burn():
                 self.amounts.setdefault(issuance_account(record.unit).hex(), {})
                 self._count(issuance_account(record.unit), record.amount, "credits")
+            case Ceiling():
+                self.amounts.setdefault(issuance_account(record.unit).hex(), {})
+            case CreditLimit() if self.borrowers is not None:
+                if record.limit:
+                    self.borrowers[record.account.hex()] = record.unit.hex()
+                else:
+                    self.borrowers.pop(record.account.hex(), None)
             case Grant():
                 (made,) = (e.credit_account.hex() for e in entry.effects if e.cause is Cause.GRANT)
                 self.grants[made] = record.pool_account.hex(), record.grantee.hex()

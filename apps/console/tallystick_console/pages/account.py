@@ -1,4 +1,4 @@
-"""A customer's overview: balance, holds, limits, grants, and the month's spending."""
+"""A customer's overview: balance, holds, limits, grants, and its spending."""
 
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -11,7 +11,13 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
-from tallystick_console.pages.summaries import build_chart, summarize, visible_charges
+from tallystick_console.pages.summaries import (
+    BY_PAYER,
+    build_chart,
+    chart_period,
+    summarize,
+    visible_charges,
+)
 from tallystick_console.web.site import PageRequest, Pages, Viewer
 from tallystick_console.web.text import translatable
 from tallystick_gateway.billing.payer import Payer, read_limits
@@ -33,11 +39,13 @@ class AccountFunds:
 
 @PAGES.get("/account", Role.CUSTOMER, menu=translatable("Overview"))
 def overview(console: ConsoleContext, visit: PageRequest) -> Response:
-    viewer, period = visit.who, visit.month()
+    viewer = visit.who
     funds = visit.attempt(lambda: _read_funds(console, viewer, visit.payer))
     console.follower.refresh()
+    period = chart_period(console, visit)
     selection = visible_charges(console, viewer, period)
-    by = Dimension.DAY, Dimension.MODEL, Dimension.COUNTERPARTY
+    agreement = console.follower.agreement(selection.accounts)
+    by = Dimension.DAY, Dimension.MODEL, *BY_PAYER
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
     summary = summarize(console, sums)
     return visit.render(
@@ -47,9 +55,8 @@ def overview(console: ConsoleContext, visit: PageRequest) -> Response:
         now_ns=console.database.now_ns(),
         providers=console.providers(),
         summary=summary,
-        from_grants=summary.where(lambda x: x.counterparty != visit.payer.account).total().net,
         chart=build_chart(summary, period),
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
     )
 
 

@@ -19,7 +19,14 @@ from tallystick_console import limits
 from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import account_of
-from tallystick_console.pages.summaries import ChargeSummary, SummaryRow, summarize, visible_charges
+from tallystick_console.pages.summaries import (
+    BY_PAYER,
+    ChargeSummary,
+    SummaryRow,
+    summarize,
+    visible_charges,
+)
+from tallystick_console.reports.projection_sync import BalanceCheck
 from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.store.logins import Role
@@ -67,7 +74,7 @@ class CallRow:
 
 @PAGES.get("/calls", *ROLES, menu=translatable("Calls"))
 def calls(console: ConsoleContext, visit: PageRequest) -> Response:
-    period, selection, by_model = _apply_filters(console, visit)
+    period, selection, by_model, agreement = _apply_filters(console, visit)
     before, size = visit.number(visit.query("before")) or None, limits.ROWS_PER_PAGE
     found = console.follower.charges().charges(selection, before, size + 1)
     model, chosen = visit.query("model"), () if visit.who.payer else selection.customers or ()
@@ -84,13 +91,13 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
         providers={x.name: x.name for x in console.visible_providers(visit.who).values()},
         keys={tag.hex(): name for tag, name in keys.items()},
         customers={x.hex(): name for x, name in console.customer_names(visit.who, chosen).items()},
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
     )
 
 
 @PAGES.get("/calls.csv", *ROLES)
 def calls_csv(console: ConsoleContext, visit: PageRequest) -> Response:
-    period, selection, _ = _apply_filters(console, visit, is_export=True)
+    period, selection, *_ = _apply_filters(console, visit, is_export=True)
     name = f"calls-{period.first}-{period.last}.csv"
     # The first page is read now, so that a failure gets an error page instead of a broken download.
     rows = _csv(console, visit, selection, _export_page(console, selection, None))
@@ -135,7 +142,7 @@ def build_call_rows(
 
 def _apply_filters(
     console: ConsoleContext, visit: PageRequest, *, is_export: bool = False
-) -> tuple[Period, Selection, ChargeSummary]:
+) -> tuple[Period, Selection, ChargeSummary, BalanceCheck]:
     """Narrows the viewer's charges by the query. Also returns their sums for all models."""
     first = visit.day(visit.query("from"), visit.today.replace(day=1))
     period = Period(first, visit.day(visit.query("to"), max(first, visit.today)), visit.site.zone)
@@ -157,13 +164,16 @@ def _apply_filters(
         selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
     if is_export:
         check_exportable(console, visit, selection)
-    by, model = (Dimension.MODEL, Dimension.PROVIDER), visit.query("model")
+    by, model = [Dimension.MODEL, Dimension.PROVIDER], visit.query("model")
+    if selection.customers is not None:
+        by += BY_PAYER
+    agreement = console.follower.agreement(selection.accounts)
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by))
     sales = summarize(console, sums).without_commission(console.account)
     if model or len(sales.sums) < len(sums):
         models = {x.model or b"" for x in sales.sums if model in {"", sales.name(x.model)}}
-        return period, replace(selection, models=models), sales
-    return period, selection, sales
+        selection = replace(selection, models=models)
+    return period, selection, sales, agreement
 
 
 def _export_page(console: ConsoleContext, selection: Selection, before: int | None) -> list[Charge]:

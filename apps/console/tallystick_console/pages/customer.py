@@ -19,7 +19,7 @@ from tallystick_console.pages.forms import (
     keys_to_end,
     rejections,
 )
-from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.pages.summaries import BY_PAYER, summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers.lookup import Customer, Member
@@ -55,7 +55,10 @@ def show_customer(
     service, top_ups, period = console.customers, console.top_ups, visit.month()
     console.follower.refresh()
     selection = replace(visible_charges(console, visit.who, period), customers=[customer.id])
-    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
+    agreement = console.follower.agreement(selection.accounts)
+    sums = console.follower.read(
+        lambda x: reports.sums(x, selection, Dimension.END_USER, *BY_PAYER)
+    )
     summary = summarize(console, sums)
     by_key = dict([*summary.by(lambda group: group.end_user or b"").items()][: limits.TOP_ROWS])
     return visit.render(
@@ -73,7 +76,7 @@ def show_customer(
         debits=debits.of_account(console.database, customer.account, limits.TOP_ROWS),
         causes=visit.query("done") == "pending" and visit.attempt(lambda: _why_pending(console)),
         now_ns=console.database.now_ns(),
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
     )
 
 

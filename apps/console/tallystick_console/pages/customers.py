@@ -6,12 +6,11 @@ from typing import Final
 from starlette.responses import Response
 
 from tallystick.statements import reports
-from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.customer import show_customer
 from tallystick_console.pages.forms import rejections
-from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.pages.summaries import BY_PAYER, summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
@@ -33,7 +32,8 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
     balances.is_wanted.set()
     console.follower.refresh()
     selection = replace(visible_charges(console, visit.who, period), customers=page)
-    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.CUSTOMER))
+    agreement = console.follower.agreement(selection.accounts)
+    sums = console.follower.read(lambda x: reports.sums(x, selection, *BY_PAYER))
     return visit.render(
         "customers",
         period=period,
@@ -47,7 +47,7 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
         shown_low=[each for each in low if each in suspects],
         low_days=limits.LOW_DAYS,
         has_swept=balances.has_swept,
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
     )
 
 

@@ -16,7 +16,7 @@ from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.limits import ROWS_PER_PAGE
 from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
-from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.pages.summaries import BY_PAYER, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
@@ -48,7 +48,10 @@ def keys(
     end = start + ROWS_PER_PAGE
     console.follower.refresh()
     selection = replace(visible_charges(console, viewer, visit.month()), customers=[team.id])
-    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
+    agreement = console.follower.agreement(selection.accounts)
+    sums = console.follower.read(
+        lambda x: reports.sums(x, selection, Dimension.END_USER, *BY_PAYER)
+    )
     return visit.render(
         "keys",
         team=team,
@@ -65,7 +68,7 @@ def keys(
         is_expired=is_expired,
         max_label=limits.MAX_LABEL_CHARACTERS,
         now_ns=console.database.now_ns(),
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
     )
 
 

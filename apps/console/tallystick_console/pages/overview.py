@@ -26,6 +26,7 @@ def overview(console: ConsoleContext, visit: PageRequest) -> Response:
     period = visit.month()
     console.follower.refresh()
     month, by = visible_charges(console, visit.who, period), (Dimension.MODEL, Dimension.PROVIDER)
+    agreement = console.follower.agreement(month.accounts)
     sums = console.follower.read(lambda x: reports.sums(x, month, *by))
     is_new = not (
         sums or console.follower.read(lambda x: reports.sums(x, replace(month, from_ns=0)))
@@ -36,7 +37,7 @@ def overview(console: ConsoleContext, visit: PageRequest) -> Response:
         problems=list_problems(console.database),
         total=summarize(console, sums).without_commission(console.account).total(),
         progress=_progress(console) if is_new else None,
-        agreement=console.follower.agreement(month.accounts),
+        agreement=agreement,
     )
 
 

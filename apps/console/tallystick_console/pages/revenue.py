@@ -1,4 +1,4 @@
-"""The month's sales: of all providers for the seller, and a provider's own for that provider."""
+"""A period's sales: of all providers for the seller, and a provider's own for that provider."""
 
 from typing import Final
 
@@ -8,8 +8,8 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
-from tallystick_console.pages.summaries import build_chart, summarize, visible_charges
-from tallystick_console.web.site import PageRequest, Pages
+from tallystick_console.pages.summaries import build_chart, chart_period, summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages, Period
 from tallystick_console.web.text import translatable
 from tallystick_gateway.store import status
 from tallystick_gateway.store.logins import Role
@@ -20,12 +20,12 @@ PAGES: Final = Pages[ConsoleContext]()
 
 @PAGES.get("/revenue", Role.SELLER, menu=translatable("Revenue"))
 def revenue(console: ConsoleContext, visit: PageRequest) -> Response:
-    period = visit.month()
     console.follower.refresh()
+    period = chart_period(console, visit)
     selection, providers = visible_charges(console, visit.who, period), console.providers()
     by, count = (Dimension.CUSTOMER, Dimension.PROVIDER), limits.TOP_ROWS + len(providers)
     largest = console.follower.submit(lambda x: reports.largest(x, selection, by, count))
-    values = _sales(console, visit)
+    values = _sales(console, visit, period)
     customers = summarize(console, largest.result(), _rates(console, visit)).where(
         lambda x: not (x.customer in providers and x.provider == console.account)  # the commission
     )
@@ -42,7 +42,7 @@ def earnings(console: ConsoleContext, visit: PageRequest) -> Response:
     members = ProviderStore(database).all() if provider.member else []
     return visit.render(
         "earnings",
-        **_sales(console, visit),
+        **_sales(console, visit, chart_period(console, visit)),
         account=visit.attempt(lambda: console.ledger.accounts.get(account, signer=signer)),
         member=next((each for each in members if each.file.account_id == account), None),
         upstreams=[x for x in status.read_upstreams(database) if x.account == account.hex()],
@@ -55,10 +55,11 @@ def _rates(console: ConsoleContext, visit: PageRequest) -> dict[bytes | None, in
     return visit.attempt(lambda: {x: console.commission_rate(y) for x, y in providers}) or {}
 
 
-def _sales(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
+def _sales(console: ConsoleContext, visit: PageRequest, period: Period) -> dict[str, object]:
     """Returns the template variables that the seller's and a provider's page share."""
-    period, providers = visit.month(), console.visible_providers(visit.who)
+    providers = console.visible_providers(visit.who)
     selection = visible_charges(console, visit.who, period)
+    agreement = console.follower.agreement(selection.accounts)
     by = Dimension.DAY, Dimension.MODEL, Dimension.PROVIDER
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
     everything = summarize(console, sums, _rates(console, visit))
@@ -78,5 +79,5 @@ def _sales(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
             for recount in status.read_recounts(console.database)
             if any(each.name == recount.provider for each in providers.values())
         ],
-        "agreement": console.follower.agreement(selection.accounts),
+        "agreement": agreement,
     }

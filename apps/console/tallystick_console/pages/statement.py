@@ -1,11 +1,12 @@
 """A customer's monthly statement, as a page to print and as a file to send."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from datetime import tzinfo
-from typing import Final, TypeVar
+from ipaddress import ip_address
+from typing import Final, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
 from starlette.responses import Response
@@ -20,19 +21,32 @@ from tallystick.statements.sqlite_projection import Projection
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.forms import account_of
-from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.pages.summaries import BY_PAYER, summarize, visible_charges
 from tallystick_console.reports.call_details import CallReader
 from tallystick_console.reports.period_balances import PeriodBalances, read_period_balances
 from tallystick_console.reports.unit_prices import Prices, UsageByPrice, daily_sums
 from tallystick_console.web import text
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers.lookup import Customer
-from tallystick_gateway.settings import Console
+from tallystick_gateway.settings import Console, Settings
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
-_CENT_DIGITS: Final = 2
 _T = TypeVar("_T")
+
+
+class PricedLine(NamedTuple):
+    """A line of "Unit prices". `provider` is empty if the item has only one price."""
+
+    model: str
+    meter: str
+    provider: str
+    price: int  # per million
+    quantity: int
+
+    @property
+    def amount(self) -> int:
+        return rounded(self.quantity * self.price)
 
 
 @PAGES.get("/statement", Role.SELLER, Role.CUSTOMER)
@@ -49,19 +63,22 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
     is_file = bool(visit.query("download"))
     if is_file:
         check_exportable(console, visit, selection)
+    agreement = console.follower.agreement(selection.accounts)
     sums, days = console.follower.read(lambda x: _read_sums(x, selection, visit.site.zone))
     summary = summarize(console, sums)
     labels = console.key_names(viewer, [customer.id], {x.end_user or b"" for x in summary.sums})
     total = summary.total()
-    paid = summary.where(lambda group: group.counterparty == customer.id).total().net
-    digits = min(console.exponent, _CENT_DIGITS)
+    paid = total.after_grants
+    digits = min(console.exponent, text.CENT_DIGITS)
     cent = 10 ** (console.exponent - digits)
     is_whole_account = selection.end_users is None
     has_title = visit.site.title != Console().title
     response = visit.render(
         "statement",
         customer=customer,
-        seller=visit.site.title if has_title else urlsplit(visit.base_url).netloc,
+        seller=visit.site.title
+        if has_title
+        else default_seller(visit.base_url, console.settings.name),
         has_title=has_title,
         balances=is_whole_account and _read(visit, lambda: _balances(console, customer, selection)),
         priced=_read(visit, lambda: _priced_lines(console, visit, selection, days)) or [],
@@ -73,10 +90,9 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
         by_key=summary.by(lambda group: group.end_user if group.end_user in labels else None),
         key_names=labels,
         total=total,
-        from_grants=total.net - paid,
         paid=paid,
         rounded=text.decimal((abs(paid) + cent // 2) // cent * (-1 if paid < 0 else 1), digits),
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
         style=(text.PACKAGE / "static/console.css").read_text("utf-8") if is_file else "",
     )
     if is_file:
@@ -85,11 +101,22 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
     return response
 
 
+def default_seller(url: str, provider: str) -> str:
+    """Returns the console's domain, or else the name of the gateway's own provider if it is set."""
+    host = urlsplit(url).hostname or "localhost"
+    try:
+        ip_address(host)
+    except ValueError:
+        if host != "localhost":
+            return host
+    return "" if provider == Settings.model_fields["name"].default else provider
+
+
 def _read_sums(
     projection: Projection, sales: Selection, zone: tzinfo
 ) -> tuple[dict[Group, Sum], dict[Group, Sum]]:
     """Reads the sums of all tables at one moment, so that they agree while calls go on."""
-    by = Dimension.MODEL, Dimension.END_USER, Dimension.COUNTERPARTY
+    by = Dimension.MODEL, Dimension.END_USER, *BY_PAYER
     with projection.snapshot():
         return reports.sums(projection, sales, *by), daily_sums(projection, sales, zone)
 
@@ -116,20 +143,24 @@ def _balances(
 
 def _priced_lines(
     console: ConsoleContext, visit: PageRequest, sales: Selection, days: dict[Group, Sum]
-) -> list[tuple[str, str, int, int, int]]:
-    """Returns each line's model, meter, price per million, quantity and amount."""
+) -> list[PricedLine]:
+    providers = console.providers()
 
     def read_prices(charge: Charge) -> Prices | None:
-        payee = console.providers()[AccountId(charge.provider)].payee
+        payee = providers[AccountId(charge.provider)].payee
         return CallReader(console.ledger, charge, payee.account, payee.signer).details().prices
 
     found = UsageByPrice(console.follower.charges(), read_prices).read(sales, visit.site.zone, days)
     name = console.names(each for line in found for each in (line.model, line.meter))
-    quantities = Counter[tuple[str, str, int]]()  # by name, because each provider has its own IDs
+    prices = defaultdict[tuple[str, str], set[int]](set)
+    for line in found:  # by name, because each provider has its own IDs
+        prices[name(line.model), name(line.meter)].add(line.price)
+    quantities = Counter[tuple[str, str, str, int]]()
     for line, count in found.items():
-        quantities[name(line.model), name(line.meter), line.price] += count
-    lines = [
-        (model, meter, price, count, rounded(count * price))
-        for (model, meter, price), count in quantities.items()
-    ]
-    return sorted(lines, key=lambda x: (x[0], BY_LABEL.get(x[1], Meter.UNKNOWN), x[2]))
+        model, meter = name(line.model), name(line.meter)
+        provider = providers[AccountId(line.provider)].name if len(prices[model, meter]) > 1 else ""
+        quantities[model, meter, provider, line.price] += count
+    lines = (PricedLine(*item, count) for item, count in quantities.items())
+    return sorted(
+        lines, key=lambda x: (x.model, BY_LABEL.get(x.meter, Meter.UNKNOWN), x.price, x.provider)
+    )

@@ -8,13 +8,16 @@ from typing import Final, TypeVar
 
 from tallystick.prices.meters import BY_LABEL
 from tallystick.prices.meters import Group as MeterGroup
+from tallystick.statements import reports
 from tallystick.statements.commission import FEE_MODEL, rounded
 from tallystick.statements.invoice import Sum
-from tallystick.statements.reports import Group, Selection
+from tallystick.statements.reports import Dimension, Group, Selection
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
-from tallystick_console.web.site import Period, Viewer
+from tallystick_console.web.site import PageRequest, Period, Viewer
 
+# Sums need these dimensions to tell what grants have paid.
+BY_PAYER: Final = (Dimension.CUSTOMER, Dimension.COUNTERPARTY)
 _K = TypeVar("_K", bound=Hashable)
 _CHART_TOP, _CHART_HEIGHT = 4, 86  # in percent; the labels of the days are below
 _MONTH_DAYS_PER_LABEL: Final = 5
@@ -22,15 +25,23 @@ _MONTH_DAYS_PER_LABEL: Final = 5
 
 @dataclass(slots=True)
 class SummaryRow:
-    """Totals in minor units. `net` is what was charged, less `refunds`."""
+    """Totals in minor units. `net` is what was charged, less `refunds`.
+
+    `from_grants` is the part of `net` that grants paid. It needs sums `BY_PAYER`.
+    """
 
     calls: int = 0
     input: int = 0
     output: int = 0
     refunds: int = 0
     net: int = 0
+    from_grants: int = 0
     # By provider, because the hub rounds each provider's total once.
     commission_millionths: Counter[bytes | None] = field(default_factory=Counter)
+
+    @property
+    def after_grants(self) -> int:
+        return self.net - self.from_grants
 
     @property
     def commission(self) -> int:
@@ -63,9 +74,10 @@ class ChargeSummary:
         """Returns a row for each value of `key`, the largest first."""
         rows: defaultdict[_K, SummaryRow] = defaultdict(SummaryRow)
         for group, total in self.sums.items():
-            rows[key(group)].add(
-                total, self.name, self.rates.get(group.provider, 0), group.provider
-            )
+            row = rows[key(group)]
+            row.add(total, self.name, self.rates.get(group.provider, 0), group.provider)
+            if group.counterparty not in {None, group.customer}:
+                row.from_grants += total.charged - total.given_back
         return dict(sorted(rows.items(), key=lambda each: -each[1].net))
 
     def by_model(self) -> dict[str, SummaryRow]:
@@ -108,6 +120,25 @@ def visible_charges(
         return selection
     tags = None if viewer.is_lead else [*console.own_keys(viewer)]
     return replace(selection, customers=[viewer.payer.account], end_users=tags)
+
+
+def chart_period(console: ConsoleContext, visit: PageRequest) -> Period:
+    """Returns the period in the query. The default is this month, or the last 30 days if only they
+    have calls.
+    """
+
+    def has_calls(period: Period) -> bool:
+        selection = visible_charges(console, visit.who, period)
+        by = Dimension.MODEL, Dimension.PROVIDER
+        sums = console.follower.read(lambda x: reports.sums(x, selection, *by))
+        return summarize(console, sums).without_commission(console.account).total().calls > 0
+
+    month, rolling = visit.month(), visit.last_30_days()
+    if visit.query("month"):
+        return month
+    if visit.query("period") == "30d" or (not has_calls(month) and has_calls(rolling)):
+        return rolling
+    return month
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
-from tallystick_console.pages.summaries import SummaryRow, summarize, visible_charges
+from tallystick_console.pages.summaries import BY_PAYER, SummaryRow, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.api_keys import ApiKey, Restrictions
@@ -57,7 +57,10 @@ def team_page(
     members = state.members if state else []
     found = _search(members, visit.query("search"))
     start, size = visit.number(visit.query("start")), limits.ROWS_PER_PAGE
-    selection, spent = _spending(console, visit, team, lambda key: key.member_id)
+    console.follower.refresh()
+    selection = _charges(console, visit, team)
+    agreement = console.follower.agreement(selection.accounts)
+    spent = _spending(console, selection, team, lambda key: key.member_id)
     return visit.render(
         "team",
         team=team,
@@ -76,7 +79,7 @@ def team_page(
         has_single_sign_on=imported and people.has_single_sign_on(console.customers, team),
         target=console.ledger.ledger_id.hex() + team.principal,
         now_ns=console.database.now_ns(),
-        agreement=console.follower.agreement(selection.accounts),
+        agreement=agreement,
     )
 
 
@@ -86,8 +89,9 @@ def team_csv(console: ConsoleContext, visit: PageRequest) -> Response:
     parent.
     """
     team = _team(console, visit)
-    selection, spent = _spending(console, visit, team, lambda key: key.family)
+    selection = _charges(console, visit, team)
     check_exportable(console, visit, selection)
+    spent = _spending(console, selection, team, lambda key: key.family)
     keys = console.lookup.keys_of(team)
     rows: list[Iterable[object]] = [
         ("member", "name", "key", "calls", "input_tokens", "output_tokens", "amount", "unit")
@@ -308,20 +312,24 @@ def _query(visit: PageRequest, team: Customer) -> dict[str, str]:
     return {"customer": team.account} if visit.who.role is Role.SELLER else {}
 
 
+def _charges(console: ConsoleContext, visit: PageRequest, team: Customer) -> Selection:
+    return replace(visible_charges(console, visit.who, visit.month()), customers=[team.id])
+
+
 def _spending(
-    console: ConsoleContext, visit: PageRequest, team: Customer, id_of: Callable[[ApiKey], str]
-) -> tuple[Selection, dict[str, SummaryRow]]:
+    console: ConsoleContext, selection: Selection, team: Customer, id_of: Callable[[ApiKey], str]
+) -> dict[str, SummaryRow]:
     """Returns the month's sums by an ID of their API keys. An unknown key's ID is its tag."""
-    console.follower.refresh()
-    selection = replace(visible_charges(console, visit.who, visit.month()), customers=[team.id])
-    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
+    sums = console.follower.read(
+        lambda x: reports.sums(x, selection, Dimension.END_USER, *BY_PAYER)
+    )
     ids = {bytes.fromhex(tag): id_of(key) for tag, key in console.lookup.keys_of(team).items()}
 
     def id_of_group(group: Group) -> str:
         tag = group.end_user or b""
         return ids.get(tag, tag.hex())
 
-    return selection, summarize(console, sums).by(id_of_group)
+    return summarize(console, sums).by(id_of_group)
 
 
 def _csv(rows: Iterable[Iterable[object]]) -> str:

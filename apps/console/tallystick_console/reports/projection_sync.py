@@ -155,7 +155,8 @@ class ProjectionSync:
 
     def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> BalanceCheck:
         """Returns the worst result of the latest comparisons, which must be recent, or have started
-        after the monotonic time `since`.
+        after the monotonic time `since`. Call it before reading sums: a later comparison does not
+        vouch for them.
         """
         found, oldest = {BalanceCheck.AGREES}, since or time.monotonic() - limits.STALE_AFTER_S
         for account in accounts:

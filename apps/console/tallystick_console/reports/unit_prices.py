@@ -26,6 +26,7 @@ Prices = Mapping[NameId, int | None]
 
 
 class PricedMeter(NamedTuple):
+    provider: bytes
     model: bytes
     meter: bytes
     price: int  # per million
@@ -99,7 +100,8 @@ class UsageByPrice:
             return False
         for meter, count in total.used.items():
             price = prices.get(NameId(meter)) or 0
-            self._quantities[PricedMeter(group.model or b"", meter, price)] += count
+            line = PricedMeter(group.provider or b"", group.model or b"", meter, price)
+            self._quantities[line] += count
         return True
 
     def _match(self, group: Group, total: Sum) -> Prices | None:

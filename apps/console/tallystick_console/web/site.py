@@ -166,11 +166,15 @@ class Site:
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """Whole days of one time zone, from `first` to `last` inclusive."""
+    """Whole days of one time zone, from `first` to `last` inclusive.
+
+    `is_rolling` marks the last 30 days, which can coincide with a month.
+    """
 
     first: date
     last: date
     zone: tzinfo
+    is_rolling: bool = False
 
     @property
     def span_ns(self) -> tuple[int, int]:
@@ -286,6 +290,10 @@ class PageRequest:
         first = self.day(given and f"{given}-01", self.today).replace(day=1)
         following = (first + timedelta(days=32)).replace(day=1)
         return Period(first, following - timedelta(days=1), self.site.zone)
+
+    def last_30_days(self) -> Period:
+        today = self.today
+        return Period(today - timedelta(days=29), today, self.site.zone, is_rolling=True)
 
     def attempt(self, read: Callable[[], _T]) -> _T | None:
         """Reads the ledger. If it is unreachable, the page says so and shows the rest."""

@@ -22,6 +22,7 @@ from tallystick_gateway.problems import translatable as translatable  # noqa: PL
 
 PACKAGE: Final = Path(__file__).parent.parent
 LANGUAGES: Final = {"en": "English", "zh-CN": "中文"}
+CENT_DIGITS: Final = 2
 _LEADING_DIGITS: Final = 3
 
 
@@ -66,6 +67,7 @@ def templates(language: str) -> Environment:
         "decimal": decimal,
         "number": "{:,}".format,
         "shell": for_shell,
+        "whole_cents": whole_cents,
     }
     environment.globals["asset_version"] = _asset_version()
     return environment
@@ -91,6 +93,12 @@ def amount(steps: int, exponent: int) -> Markup:
     sign = "\N{MINUS SIGN}" if steps < 0 else ""
     parts = f"{sign}{int(whole):,}", point + fraction[:shown], fraction[shown:]
     return Markup("<data>{}<span>{}<small>{}</small></span></data>").format(*parts)
+
+
+def whole_cents(steps: int, exponent: int) -> int:
+    """Rounds a balance down to cents, unless that would make it look empty."""
+    cent: int = 10 ** max(0, exponent - CENT_DIGITS)
+    return steps - steps % cent if steps >= cent else steps
 
 
 @cache

@@ -1,5 +1,6 @@
 """The auditor's console, in its own process, against a real node."""
 
+import json
 import re
 import shlex
 import subprocess
@@ -13,6 +14,8 @@ from tests.apps.console.browsing import text_of
 from tests.apps.gateway.processes import TALLYSTICK
 from tests.cli.commands.command_line import run
 
+from tallystick.errors import ProtocolError
+from tallystick.resources.units import Units
 from tallystick_cli.support.options import session
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.manage import start_all, stop_nodes
@@ -83,13 +86,19 @@ def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):
     (line,) = quote["lines"]
     terms = f"--quote {quote['quote']} --model {line['model']} --used {line['meter']}=1200"
     say(f"meter alice.usd bob.usd 0.0012 USD {terms} -k alice")
+    for line in ("credit bob.usd 500 USD -k city", "rules upgrade", "unit ceiling 700 USD"):
+        say(line)
     with console() as (browser, secret):
         for page in audit.PAGES:
             assert browser.get(page.path).headers["location"] == "/console/login"
         assert browser.post("/login", data={"secret": secret}).status_code == 303
         assert (
             "Issuer city Agrees with the ledger Issued 200.00 USD Burned 30.00 USD "
-            "In circulation 170.00 USD"
+            "Credit used 0.00 USD All balances below zero "
+            "In circulation 170.00 USD Issued, less burned, plus credit used "
+            "Credit granted 500.00 USD All credit limits, used or not "
+            "Money and credit 670.00 USD Issued, less burned, plus credit granted "
+            "Ceiling 700.00 USD 30.00 USD left"
         ) in text_of(browser, "/money")
         assert "city alice 50.00 USD 3.00048 USD 46.99952 USD Agrees" in text_of(
             browser, "/subsidies"
@@ -113,12 +122,55 @@ def test_totals_resume_incrementally_and_detect_tampering(say, tmp_path):
         say("issue bob.usd 1 USD -k city")
         before = len(read_audit_log(opened).reads)
         figures = AuditSync(opened, path, UTC).update()
-        assert len(read_audit_log(opened).reads) - before <= 7
-        assert [(each.issued, each.agrees) for each in figures.money] == [(201 * 10**9, True)]
+        assert len(read_audit_log(opened).reads) - before <= 9
+        assert [(each.supply.totals.issued, each.agrees) for each in figures.money] == [
+            (201 * 10**9, True)
+        ]
         for amounts, change in zip(follower.totals.amounts.values(), (1, -1), strict=True):
             amounts["credits"] += change
         figures = follower.update()
         assert [each.agrees for each in (*figures.money, *figures.subsidies)] == [False, False]
+
+
+def test_credit_is_counted_as_by_provider_list(say, tmp_path, monkeypatch):
+    """Nothing is ever issued in EUR."""
+    path = tmp_path / "totals"
+
+    def supplies():
+        with session(None, "auditor") as opened:
+            return {x.unit.symbol: x.supply for x in AuditSync(opened, path, UTC).update().money}
+
+    for line in (
+        "unit new EUR --issuer city",
+        "account open city bob --unit EUR",
+        "credit city.eur 9 EUR -k city",
+        "transfer city.eur bob.eur 4 EUR -k city",
+        "credit city.usd 1000 USD -k city",
+        "burn city.usd 320 USD -k city",
+    ):
+        say(line)
+    found = supplies()
+    assert {x: each.credit_used // 10**9 for x, each in found.items()} == {"USD": 300, "EUR": 4}
+    listed = say("provider list --json -k auditor").json["units"]
+    assert {x["symbol"]: (int(x["supply"]), int(x["credit_granted"])) for x in listed} == {
+        symbol: (each.in_circulation, each.totals.credit_granted) for symbol, each in found.items()
+    }
+
+    saved = json.loads(path.read_text())
+    del saved["borrowers"]  # as 0.8.0 saved them
+    path.write_text(json.dumps(saved))
+    assert supplies() == found
+
+    async def of_old_nodes(*_, **__):
+        raise ProtocolError("The node cannot report a unit's totals.")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Units, "totals", of_old_nodes)
+        assert supplies() == found
+
+    for line in ("unit new GBP --issuer city", "rules upgrade", "unit ceiling 0 GBP"):
+        say(line)
+    assert supplies()["GBP"].ceiling == 0
 
 
 def test_a_wrong_key_or_option_is_refused_at_the_start(say, layout):

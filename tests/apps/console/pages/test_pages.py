@@ -410,6 +410,20 @@ def test_a_grant_is_shown_with_its_share(shop):
     assert share in text(page)
     assert share in text(visitor.page(f"/calls/{number}"))
 
+    shop.run(client.payments.refund(number, 100, signer=shop.hub.labs["lab-b"].owner))
+    eventually(lambda: steps(tile(visitor.page("/account"), "Spent in")) == cost - 100)
+    paid, account = 100_000 - shop.balance("sponsored"), shop.keys.get("sponsored").account
+    own = ("/account", "/account?period=30d", "/calls", "/keys", "/statement")
+    sellers = (f"/customers/{account}", f"/team?customer={account}", "/customers?search=sponsored")
+    for page in (*map(visitor.page, own), *map(shop.staff("seller").page, sellers)):
+        note = re.search(r"before grants: (\S+) .*? paid (\S+) .*? leaves (\S+)", text(page))
+        assert [*map(steps, note.groups())] == [cost - 100, cost - 100 - paid, paid]
+    rolling = visitor.page("/account", period="30d")
+    months = re.search(r"(\S{7})-\d\d \N{EN DASH} (\S{7})", text(rolling)).groups()
+    assert all(f"/statement?month={each}" in rolling for each in months)
+    label, *_, amount = table(visitor.page("/statement"), "Unit prices")[-1]
+    assert (label, steps(amount)) == ("Total after grants", paid)
+
 
 def test_names_are_escaped_in_pages_and_exports(shop):
     lab, key = shop.hub.labs["lab-a"], shop.customer("named")
@@ -453,7 +467,7 @@ def test_names_are_escaped_in_pages_and_exports(shop):
 @pytest.mark.extended
 @pytest.mark.parametrize("value", ["9" * 30, "\0", "\N{SUPERSCRIPT TWO}", "9999-12-31"])
 def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
-    names = "month from to before start after search model provider key customer done lang"
+    names = "month from to before start after search model provider key customer done lang period"
     fields = "amount count last_day note label code batch rest reason opened"
     fields += " member daily expires models file table reference days"
     account = shop.team("other").customer.account
@@ -551,6 +565,8 @@ def test_an_export_waits_for_a_projection_that_is_behind(shop):
         projection.execute("BEGIN IMMEDIATE")  # stops the follower
         assert shop.chat(key).is_success
         eventually(lambda: visitor.get("/calls.csv").status_code == 503)
+        tiles = re.search(r'<dl class="tiles">.*?</dl>', visitor.get("/account").text, re.DOTALL)
+        assert tiles[0].count("Catching up") == 2
         export = pool.submit(visitor.get, "/calls.csv", model="m-small")
         wait([export], 4 * limits.FRESH_WAIT_S)  # longer than a page would wait
         projection.rollback()

@@ -104,7 +104,14 @@ def test_a_statement_has_the_months_total_in_cents_and_can_be_sent(shop):
     eventually(lambda: tile(seller.page("/statement", customer=account), "Calls") == "2")
     page = seller.page("/statement", customer=account)
     assert tile(page, "Total") == "0.01 USD"
-    assert tile(page, "Seller").startswith(shop.origin.removeprefix("http://"))
+    assert tile(page, "Seller").startswith("Not stated")
+    assert [row[0] for row in table(page, "Unit prices")[:2]] == [
+        "m-small · input · lab-a",
+        "m-small · input · costly",
+    ]
+    overview = shop.visit(key).page("/account")
+    assert tile(overview, "Available") == "0.98 USD"
+    assert "Exactly 0.986826743 USD" in text(overview)
     assert "Exactly 0.013173257 USD" in text(page)
     assert [row[0] for row in table(page, "API key")] == ["<b>laptop", "billed", "Total"]
     assert tile(shop.visit(child).page("/statement"), "Calls") == "1"
@@ -173,8 +180,8 @@ def test_a_statement_has_a_line_for_each_price_of_a_day(shop):
     *lines, total = table(visitor.page("/statement"), "Unit prices")
     assert [line[:3] for line in lines] == [
         ["m-small · input", f"{PROMPT_TOKENS * len(costs):,}", "1.00"],
-        ["m-small · output", f"{5 * (len(costs) - 1):,}", "2.00"],
-        ["m-small · output", "5", "3.00"],
+        ["m-small · output · changing", f"{5 * (len(costs) - 1):,}", "2.00"],
+        ["m-small · output · changing", "5", "3.00"],
     ]
     assert sum(steps(line[3]) for line in lines) == steps(total[3]) == sum(costs)
 
