@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tallystick import Signer, SigningKey
+from tallystick import Client, Signer, SigningKey
 from tallystick_cluster import testing
-from tallystick_loadtests.errors import WrongMoneyError
+from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
 from tallystick_loadtests.swarm import charges
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.envelope_pool import single_pool
@@ -164,3 +164,18 @@ def test_paid_streams_are_checked_against_the_ledger(
     done = _locust(tmp_path, "gateway_locustfile.py", *options, LOCUST_API_KEY=ledger.api_key)
     assert done.returncode == 1
     assert "the money is wrong" in done.stderr
+
+
+@pytest.mark.parametrize("ratio", [0.2, 1])
+def test_charges_and_holds_include_the_shares_of_grants(ledger: testing.DevLedger, ratio) -> None:
+    with ledger.client() as client, Client.from_profile(ledger.directory, key="shop") as shop:
+        client.payments.transfer("acme.USD", "shop.USD", int(100 * ratio))
+        shop.grants.make("shop.USD", "acme", int(100 * ratio), ratio=ratio, ends_in_s=3_600)
+        since = charges.begin(client, "acme.USD")
+        with client.holds.reserve("acme.USD", "shop.USD", 100, payee=shop.signer) as hold:
+            with pytest.raises(InvalidRunError, match=r"0\.0000001 USD on hold"):
+                charges.begin(client, "acme.USD")
+            hold.capture(100, final=True)
+        calls = charges.ObservedCalls({hold.id.hex(): "0.0000001 USD"})
+        summary = charges.check(client, "acme.USD", since, calls)
+        assert summary.endswith(f"grants paid {client.write_amount(int(100 * ratio), 'USD')}")

@@ -17,7 +17,7 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick import Client
+from tallystick import Client, HoldId
 from tallystick.errors import TallystickError
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import AccountRow
@@ -56,9 +56,10 @@ def differences(
 def begin(client: Client, account: str) -> int:
     """Returns the next sequence number, or raises an error if `check` could not work later."""
     row = _row(client, account)
-    held = client.write_amount(row.debits_pending, row.unit)  # the unit must be in the address book
-    if row.debits_pending:
-        raise InvalidRunError(f"{account} has {held} on hold: use an otherwise idle account")
+    held = _on_hold(client, account)
+    amount = client.write_amount(held, row.unit)  # the unit must be in the address book
+    if held:
+        raise InvalidRunError(f"{account} has {amount} on hold: use an otherwise idle account")
     return client.status(linearizable=True).next_sequence
 
 
@@ -69,29 +70,43 @@ def check(client: Client, account: str, since: int, calls: ObservedCalls) -> str
         WrongMoneyError: A charge differs from the reported cost, or money is still on hold.
     """
     until_s = time.monotonic() + SETTLE_TIMEOUT_S
-    while (row := _row(client, account)).debits_pending and time.monotonic() < until_s:
+    while (held := _on_hold(client, account)) and time.monotonic() < until_s:
         time.sleep(_POLL_S)
-    charged = Counter[str]()
+    row, paid = _row(client, account), Counter[HoldId]()
     for record in takewhile(lambda each: each.sequence >= since, client.history(account)):
         for effect in record.effects:
             if effect.cause is Cause.CAPTURE and effect.debit_account == row.account:
-                charged[effect.origin.hex()] += effect.amount
+                paid[HoldId(effect.origin)] += effect.amount
+    # A history has only the account's own share, even of 0. The hold also counts those of grants.
+    charged = Counter[str]()
+    for hold_id, found in zip(paid, client.holds.get([*paid]) if paid else [], strict=True):
+        charged[hold_id.hex()] = paid[hold_id] if found is None else found.captured
     reported = {
         hold: None if cost is None else client.read_amount(cost)
         for hold, cost in calls.costs.items()
     }
     wrong = list(differences(reported, calls.unanswered, charged))
-    if row.debits_pending:
-        wrong.append(f"{row.debits_pending:,} minor units are still on hold")
+    if held:
+        wrong.append(f"{held:,} minor units are still on hold")
     if wrong:
         raise WrongMoneyError(f"the money is wrong in {len(wrong):,} places: {wrong[0]}")
     known = sum(cost is not None for cost in reported.values())
     if not known:
         raise InvalidRunError("no call was completed")
-    return (
+    summary = (
         f"all {known:,} completed calls were charged what the gateway reported, and nothing is on "
         f"hold. The run cost {client.write_amount(charged.total(), row.unit)}"
     )
+    if from_grants := charged.total() - paid.total():
+        summary += f", of which grants paid {client.write_amount(from_grants, row.unit)}"
+    return summary
+
+
+def _on_hold(client: Client, account: str) -> int:
+    """Returns the amount on hold. The account's row lacks the shares of grants."""
+    row = _row(client, account)
+    holds = (x for x in client.holds.list_open(row.account) if x.payer_account == row.account)
+    return max(row.debits_pending, sum(each.rest for each in holds))
 
 
 def _row(client: Client, account: str) -> AccountRow:
