@@ -24,6 +24,7 @@ from requests import RequestException
 
 from tallystick_loadtests.swarm import charges
 from tallystick_loadtests.swarm.empty_runs import require_requests
+from tallystick_loadtests.swarm.graceful_stop import stop_gracefully
 
 # How long running calls may take to finish when the test ends, unless --stop-timeout is given.
 STOP_TIMEOUT_S: Final = 60
@@ -97,7 +98,7 @@ def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
     add("--key", help="A key that can read the account. Default: the profile's key.")
 
 
-def begin(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+def begin(environment: Any) -> None:  # noqa: ANN401 - locust's own
     """Validates the options, and notes the ledger's position before any money is spent."""
     options = environment.parsed_options
     if options.master or options.worker:
@@ -127,7 +128,14 @@ def _keep_host(host: str, environment: Any, **_: object) -> None:  # noqa: ANN40
 
 def _run(command: list[str], text: str = "") -> str:
     """Returns a command's output, or ends Locust if the command fails."""
-    done = subprocess.run(command, input=text, stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run(
+        command,
+        input=text,
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+        start_new_session=True,  # so that Ctrl-C does not reach it
+    )
     if done.returncode:
         sys.exit(1)
     return done.stdout
@@ -138,5 +146,5 @@ def _refuse(message: str) -> NoReturn:
 
 
 events.init_command_line_parser.add_listener(add_options)
-events.init.add_listener(begin)
+stop_gracefully(prepare=begin)
 events.init.add_listener(require_requests)

@@ -25,9 +25,10 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import READ_NODE, start_cluster
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
+from tallystick_loadtests.swarm.kept_logs import keep_logs
 from tallystick_loadtests.swarm.local_cluster import LOAD
 from tallystick_loadtests.swarm.money import verify_balances
-from tallystick_loadtests.swarm.report_statistics import SwarmReport
+from tallystick_loadtests.swarm.report_statistics import Ending, SwarmReport, describe_requests
 from tallystick_loadtests.swarm.run import (
     SwarmSettings,
     prepare,
@@ -35,9 +36,11 @@ from tallystick_loadtests.swarm.run import (
     read_back,
     run_swarm,
 )
+from tallystick_loadtests.swarm.stop_request import StopRequest
 from tallystick_loadtests.work_directory import exit_on_error, working_directory
 
 DEFAULT_NODES = 3
+EXIT_INTERRUPTED = 130
 
 app = typer.Typer(help="Load-test a ledger with Locust.", no_args_is_help=True)
 
@@ -71,15 +74,26 @@ def run(
     numbers = tuple(int(number) for number in steps.split(",") if number)
     settings = SwarmSettings(nodes, users, bulk_users, seconds, user_rate, numbers, step_s, workers)
     with exit_on_error("locust"), working_directory("locust", directory) as chosen:
-        report, code = run_swarm(settings, chosen, screen)
-        if code and not as_json:
-            typer.echo((chosen / LOAD / "locust.log").read_text(), err=True)
-    if as_json:
-        typer.echo(json.dumps(asdict(report)))
-    else:
-        _print(report)
-    if code or report.lost:
-        raise typer.Exit(code or 1)
+        stop, has_failed = StopRequest(), True
+        try:
+            report, code = run_swarm(settings, chosen, screen, stop)
+            has_failed = bool(code or report.lost or report.ending is Ending.TIMED_OUT)
+        except KeyboardInterrupt:
+            has_failed = False
+            raise
+        finally:
+            if has_failed and directory is None:
+                keep_logs(chosen)
+        if as_json:
+            typer.echo(json.dumps(asdict(report)))
+        else:
+            if code:
+                typer.echo((chosen / LOAD / "locust.log").read_text(), err=True)
+            _print(report)
+    if has_failed:
+        raise typer.Exit(max(code, 1))
+    if report.ending is Ending.INTERRUPTED:
+        raise typer.Exit(EXIT_INTERRUPTED)
 
 
 @app.command("prepare")
@@ -152,12 +166,8 @@ def check(directory: _OwnDirectory) -> None:
 
 
 def _print(report: SwarmReport) -> None:
-    for name, each in report.by_name.items():
-        latency_ms = each.latency_ms
-        typer.echo(
-            f"{name:<9} {each.requests:>8,} requests, {each.failures} failed, {each.per_s:,.0f}/s, "
-            f"p50 {latency_ms['p50']:g} ms, p99 {latency_ms['p99']:g} ms"
-        )
+    for line in describe_requests(report.by_name, report.ending):
+        typer.echo(line)
     for process, seconds in report.cpu_s.items():
         typer.echo(f"{process:<9} {seconds:>8.2f} s of CPU")
     if report.signed_late:

@@ -10,7 +10,12 @@ def require_requests(environment: Any, **_: object) -> None:  # noqa: ANN401 - l
     environment.events.quit.add_listener(partial(_exit_if_empty, environment))
 
 
-def _exit_if_empty(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+def is_empty(environment: Any) -> bool:  # noqa: ANN401 - locust's own
     options = environment.parsed_options
-    if options.headless and not options.worker and not environment.stats.total.num_requests:
+    is_judged = bool(options.headless and not options.worker)
+    return is_judged and not environment.stats.total.num_requests
+
+
+def _exit_if_empty(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+    if is_empty(environment):
         sys.exit("locust: no request was completed; see the log above, or use a longer --run-time")

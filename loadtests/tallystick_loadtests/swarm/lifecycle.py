@@ -4,7 +4,6 @@ import math
 import os
 import sys
 import time
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,7 +16,8 @@ from tallystick_loadtests.swarm.directory import (
     DIRECTORY_VARIABLE,
     LoadDirectory,
 )
-from tallystick_loadtests.swarm.empty_runs import require_requests
+from tallystick_loadtests.swarm.empty_runs import is_empty, require_requests
+from tallystick_loadtests.swarm.graceful_stop import stop_gracefully
 from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify
 from tallystick_loadtests.swarm.users import BulkUser, Load
 
@@ -103,11 +103,12 @@ def _count(name: str, value: object, default: int) -> int:
     return int(given or default)
 
 
-def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+def find_load(environment: Any) -> None:  # noqa: ANN401 - locust's own
     """Opens the load directory from the environment, or else prepares one."""
     options = environment.parsed_options
     host = environment.profile_host = options.host or None
     is_prepared = bool(os.environ.get(DIRECTORY_VARIABLE)) or options.worker or options.master
+    environment.events.quit.add_listener(partial(finish_stopping, environment))
     try:
         if host and is_prepared:
             raise SetupFailedError(
@@ -124,11 +125,11 @@ def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
         elif is_prepared:
             load = environment.load_directory = LoadDirectory.from_environment()
             if not options.worker:
-                environment.events.quit.add_listener(partial(leave, partial(verify, load)))
+                environment.events.quit.add_listener(lambda **_: exit_on_failure(verify(load)))
         else:
             own = TemporaryLoad.start(host)
             environment.load_directory = own.load
-            environment.events.quit.add_listener(partial(leave, own.finish))
+            environment.events.quit.add_listener(partial(check_own_load, environment, own))
     except BenchError as error:
         sys.stderr.write(f"locust: {error}\n")
         sys.exit(1)
@@ -138,8 +139,17 @@ def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
         environment.events.report_to_master.add_listener(partial(report_start, environment))
 
 
-def leave(check: Callable[[], int], **_: object) -> None:
-    if code := check():
+def check_own_load(
+    environment: Any,  # noqa: ANN401 - locust's own
+    own: TemporaryLoad,
+    exit_code: int,
+    **_: object,
+) -> None:
+    exit_on_failure(own.finish(has_failed=bool(exit_code) or is_empty(environment)))
+
+
+def exit_on_failure(code: int) -> None:
+    if code:
         sys.exit(code)
 
 
@@ -178,10 +188,16 @@ def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
         environment.load.stop()
 
 
+def finish_stopping(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+    """Saves the payments if Locust has killed `stop_load`, as it does when two stops overlap."""
+    if hasattr(environment, "load") and not environment.load.movements.is_complete:
+        environment.load.stop()
+
+
 def add_listeners(consumer: type[User]) -> None:
     """Connects this module to Locust. `--consumers` sets the number of `consumer` users."""
     events.init_command_line_parser.add_listener(add_options)
-    events.init.add_listener(find_load)
+    stop_gracefully(prepare=find_load)
     events.init.add_listener(require_requests)
     events.test_start.add_listener(partial(count_users, consumer))
     events.test_start.add_listener(start_load)

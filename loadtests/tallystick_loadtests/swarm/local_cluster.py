@@ -6,17 +6,23 @@ temporary cluster also the envelopes on a node's disk. This runs in subprocesses
 patches in Locust break asyncio and gRPC's threads.
 """
 
+import atexit
 import shutil
 import subprocess
 import sys
 import tempfile
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from tallystick_admin.errors import ClusterError
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.manage import stop_nodes
 from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.errors import SetupFailedError
 from tallystick_loadtests.swarm.directory import LoadDirectory
+from tallystick_loadtests.swarm.kept_logs import keep_logs
 
 MODULE: Final = "tallystick_loadtests.swarm"
 LOAD: Final = "load"
@@ -25,7 +31,10 @@ TIMEOUT_S: Final = 180.0
 
 @dataclass(frozen=True, slots=True)
 class TemporaryLoad:
-    """A temporary load directory, with its own cluster unless a ledger was given."""
+    """A temporary load directory, with its own cluster unless a ledger was given.
+
+    Both are removed when the process exits.
+    """
 
     directory: Path
     load: LoadDirectory
@@ -39,32 +48,36 @@ class TemporaryLoad:
             SetupFailedError: The cluster or the accounts could not be created.
         """
         directory = Path(tempfile.mkdtemp(prefix="tallystick-locust-", dir=Path.cwd()))
+        atexit.register(_remove, directory)  # Locust can exit without its `quit` event
         if profile is None:
             code = _command("up", "--dir", directory)
         else:
             code = _command("prepare", "--profile", profile, "--out", directory / LOAD)
         if code:
-            shutil.rmtree(directory, ignore_errors=True)
+            keep_logs(directory)
             raise SetupFailedError("failed to set up the load test")
         return cls(directory, LoadDirectory.open(directory / LOAD), profile is None)
 
-    def finish(self) -> int:
-        """Runs the checks, removes the directory and returns 1 if a check failed, or else 0.
+    def finish(self, *, has_failed: bool) -> int:
+        """Runs the checks, and returns 1 if a check failed, or else 0.
 
-        If the balances on a given ledger are not confirmed, the directory is kept as evidence.
+        If the balances on a given ledger are not confirmed, the directory is kept as evidence. Of a
+        temporary cluster, any failure keeps the logs.
         """
-        code = 1
-        try:
-            code = verify(self.load)
-        finally:
-            if self.has_cluster:
-                try:
-                    code = _command("check", "--dir", self.directory) or code
-                finally:
-                    shutil.rmtree(self.directory, ignore_errors=True)
-            elif not code:
-                shutil.rmtree(self.directory, ignore_errors=True)
+        code = verify(self.load)
+        if self.has_cluster:
+            code = _command("check", "--dir", self.directory) or code
+            if code or has_failed:
+                keep_logs(self.directory)
+        elif code:
+            atexit.unregister(_remove)
         return code
+
+
+def _remove(directory: Path) -> None:
+    with suppress(ClusterError):  # the directory has no cluster
+        stop_nodes(ClusterLayout.open(directory))
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 def verify(load: LoadDirectory) -> int:
@@ -80,5 +93,15 @@ def refresh(load: LoadDirectory, address: str) -> TargetCluster:
 
 def _command(*arguments: str | Path) -> int:
     command = [sys.executable, "-m", MODULE, *map(str, arguments)]
-    done = subprocess.run(command, check=False, timeout=TIMEOUT_S, stdout=subprocess.DEVNULL)
+    try:
+        done = subprocess.run(
+            command,
+            check=False,
+            timeout=TIMEOUT_S,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,  # so that Ctrl-C does not reach it
+        )
+    except subprocess.TimeoutExpired:
+        sys.stderr.write(f"locust: `{MODULE} {arguments[0]}` timed out after {TIMEOUT_S:g} s\n")
+        return 1
     return done.returncode

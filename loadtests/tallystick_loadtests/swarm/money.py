@@ -1,7 +1,7 @@
 """Checks the balances of a load test's accounts against the payments that were acknowledged.
 
 Each account starts with `FUNDS`. Every run adds a file with its net payments to the load directory,
-so a directory can be used again as long as no process was killed before it wrote its file.
+so a directory can be used again as long as no process was killed before it completed its file.
 """
 
 import json
@@ -34,13 +34,14 @@ class Capture(NamedTuple):
 @dataclass(slots=True)
 class BalanceChanges:
     """Each account's net change by acknowledged payments, and the envelopes and the captures (by
-    hold) without an outcome.
+    hold) without an outcome. `is_complete` is false until the process has stopped paying.
     """
 
     net: Counter[bytes] = field(default_factory=Counter)
     undecided: set[bytes] = field(default_factory=set)
     name: str = field(default_factory=lambda: f"moved-{uuid.uuid4().hex}.json")
     captures: dict[HoldId, Capture] = field(default_factory=dict)
+    is_complete: bool = True
 
     def captured(self, hold: HoldId, amount: int) -> None:
         debit, credit, _ = self.captures.pop(hold)
@@ -60,7 +61,12 @@ class BalanceChanges:
             for hold, each in self.captures.items()
         ]
         undecided = [each.hex() for each in self.undecided]
-        content = {"net": net, "undecided": undecided, "captures": captures}
+        content = {
+            "net": net,
+            "undecided": undecided,
+            "captures": captures,
+            "is_complete": self.is_complete,
+        }
         (directory / self.name).write_text(json.dumps(content))
 
     @classmethod
@@ -73,7 +79,8 @@ class BalanceChanges:
             )
             for hold, debit, credit, amount in content.get("captures", ())
         }
-        return cls(net, set(map(bytes.fromhex, content["undecided"])), path.name, captures)
+        undecided = set(map(bytes.fromhex, content["undecided"]))
+        return cls(net, undecided, path.name, captures, content.get("is_complete", True))
 
 
 def verify_balances(load: LoadDirectory) -> int:
@@ -84,9 +91,10 @@ def verify_balances(load: LoadDirectory) -> int:
 
     Raises:
         WrongMoneyError: A balance differs from what the acknowledged transfers explain.
-        InvalidRunError: The ledger could not be read.
+        InvalidRunError: The ledger could not be read, or a process has not recorded its payments.
     """
     target, net, wrong, count = load.target, Counter[bytes](), [], 0
+    is_complete = True
     try:
         with Client(target.endpoints, target.genesis, tls=target.ca_pem) as client:
             for path in load.path.glob("moved-*.json"):
@@ -96,6 +104,7 @@ def verify_balances(load: LoadDirectory) -> int:
                     _resolve_captures(client, load, movements)
                     movements.write(load.path)
                 net.update(movements.net)
+                is_complete &= movements.is_complete
             for party in load.population.parties:
                 rows = client.accounts.get_many(party.account_ids, signer=SigningKey(party.seed))
                 count += len(rows)
@@ -105,6 +114,11 @@ def verify_balances(load: LoadDirectory) -> int:
                         wrong.append(f"account {account.hex()} has {found}, expected {expected}")
     except TallystickError as error:
         raise InvalidRunError(f"failed to check the balances of {load.path}: {error}") from error
+    if wrong and not is_complete:
+        raise InvalidRunError(
+            f"cannot check the balances of {load.path}: a Locust process has not recorded its "
+            "payments. Wait for it to end, or start again with new accounts if it was killed"
+        )
     if wrong:
         raise WrongMoneyError(
             f"{len(wrong):,} of {count:,} balances differ from the transfers recorded in "

@@ -1,7 +1,9 @@
 """Computes the report of a Locust run."""
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Any
 
 from tallystick_loadtests.hardware_probes import Machine
@@ -9,6 +11,12 @@ from tallystick_loadtests.swarm.directory import WorkerStats
 
 # The CPU utilization at which a Locust process counts as saturated.
 BOUND_SHARE = 0.9
+
+
+class Ending(StrEnum):
+    COMPLETED = "completed"
+    INTERRUPTED = "interrupted"
+    TIMED_OUT = "timed_out"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +60,7 @@ class SwarmReport:
     lost: int
     machine: Machine
     git_commit: str
+    ending: Ending
 
     @property
     def failures(self) -> int:
@@ -60,6 +69,17 @@ class SwarmReport:
 
 def request_stats(statistics: list[dict[str, Any]]) -> dict[str, RequestStatistics]:
     return {each["name"]: _requests(each) for each in statistics}
+
+
+def describe_requests(by_name: dict[str, RequestStatistics], ending: Ending) -> Iterator[str]:
+    if ending is not Ending.COMPLETED:
+        yield f"the run ended early: {ending.replace('_', ' ')}"
+    for name, each in by_name.items():
+        latency_ms = each.latency_ms
+        yield (
+            f"{name:<9} {each.requests:>8,} requests, {each.failures} failed, {each.per_s:,.0f}/s, "
+            f"p50 {latency_ms['p50']:g} ms, p99 {latency_ms['p99']:g} ms"
+        )
 
 
 def _requests(entry: dict[str, Any]) -> RequestStatistics:

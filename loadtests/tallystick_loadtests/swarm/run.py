@@ -11,8 +11,9 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -25,7 +26,7 @@ from tallystick_cluster.manage import stop_nodes
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
-from tallystick_loadtests.errors import InvalidRunError, SetupFailedError
+from tallystick_loadtests.errors import BenchError, InvalidRunError, SetupFailedError
 from tallystick_loadtests.hardware_probes import git_commit
 from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.progress import Screen
@@ -37,11 +38,14 @@ from tallystick_loadtests.swarm.local_cluster import LOAD
 from tallystick_loadtests.swarm.money import verify_balances
 from tallystick_loadtests.swarm.report_statistics import (
     BOUND_SHARE,
+    Ending,
     SwarmReport,
+    describe_requests,
     max_worker_cpu,
     request_stats,
     transfers_per_s,
 )
+from tallystick_loadtests.swarm.stop_request import NOTICE, POLL_S, StopRequest
 
 LOCUSTFILE: Final = Path(__file__).parents[2] / "locustfile.py"
 # Transfers to sign in advance per second of the run, above Locust's best rate on one core.
@@ -51,6 +55,8 @@ SPARE_S: Final = 5.0
 STOP_TIMEOUT_S: Final = 15
 # Extra time allowed for signing, startup and shutdown.
 PATIENCE_S: Final = 240.0
+# Time for a process to stop its users and save its results after SIGTERM, before it is killed.
+KILL_AFTER_S: Final = 60.0
 HOST: Final = "127.0.0.1"
 STATISTICS: Final = "statistics"
 
@@ -169,35 +175,50 @@ def read_back(layout: ClusterLayout, load: Path) -> tuple[int, int]:
     return len(acknowledged.digests), stored.lost(acknowledged)
 
 
-def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple[SwarmReport, int]:
+def run_swarm(
+    settings: SwarmSettings, directory: Path, screen: Screen, stop: StopRequest
+) -> tuple[SwarmReport, int]:
     """Runs Locust against a new cluster and returns the report and Locust's exit code.
 
-    The exit code is 1 if a request failed.
+    The exit code is 1 if a request failed. A run that `stop` or a timeout ends early is also
+    checked and reported.
 
     Raises:
         BenchError: The run failed, or no request succeeded.
         ClusterError: The cluster could not be created or started.
+        KeyboardInterrupt: `stop` came before the first request.
     """
     with Session.open(directory, settings.nodes, Profile.UNARY, screen) as session:
         machine = session.machine()
         target = cluster_target(session.layout)
         load = LoadDirectory.write(directory / LOAD, target, session.population)
+        if stop.is_made:
+            raise KeyboardInterrupt
         before = Usage.of(session.layout)
         with screen.phase("locust, including signing"):
-            code = _locust(settings, load.path)
+            code, ending = _locust(settings, load.path, stop)
         after = Usage.of(session.layout)
-        verify_balances(load)
-        session.stop()
+        if ending is Ending.INTERRUPTED and not any(load.path.glob("moved-*.json")):
+            raise KeyboardInterrupt
+        statistics = next(load.path.glob(f"{STATISTICS}*"), None)  # Locust adds `.json`
+        if statistics is None:
+            cause = "timed out" if ending is Ending.TIMED_OUT else f"exited with {code}"
+            raise InvalidRunError(f"Locust {cause} without a report; see {LOAD}/locust.log")
+        by_name = request_stats(json.loads(statistics.read_text()))
+        try:
+            screen.print_line(f"all {verify_balances(load):,} balances match")
+            session.stop()
+        except BenchError:
+            screen.print_line("\n".join(describe_requests(by_name, ending)))
+            raise
         acknowledged = load.acknowledged()
         session.acknowledged.add_digests(acknowledged)
         told = load.read_stats()
         if not code and not any(each.transfers for each in told):
-            raise InvalidRunError(f"no request succeeded; see {load.path / 'locust.log'}")
+            raise InvalidRunError(f"no request succeeded; see {LOAD}/locust.log")
         busy = max_worker_cpu(told)
         cpu_s = growth(after.cpu_s, before.cpu_s)
         cpu_s["client"] = round(sum(each.cpu_s for each in told), 2)
-        # Locust adds `.json` to the name.
-        (statistics,) = load.path.glob(f"{STATISTICS}*")
         return SwarmReport(
             nodes=settings.nodes,
             users=max(settings.steps, default=settings.users),
@@ -205,7 +226,7 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
             workers=settings.workers,
             seconds=settings.length_s,
             transfers_per_s=transfers_per_s(told),
-            by_name=request_stats(json.loads(statistics.read_text())),
+            by_name=by_name,
             signed_late=sum(each.signed_late for each in told),
             locust_busy=busy,
             locust_bound=busy >= BOUND_SHARE,
@@ -214,11 +235,12 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
             lost=session.count_lost(),
             machine=machine,
             git_commit=git_commit(),
+            ending=ending,
         ), code
 
 
-def _locust(settings: SwarmSettings, load: Path) -> int:
-    """Runs Locust and its workers, and returns Locust's exit code."""
+def _locust(settings: SwarmSettings, load: Path, stop: StopRequest) -> tuple[int, Ending]:
+    """Runs Locust and its workers, and returns Locust's exit code and why it ended."""
     environment = os.environ | {DIRECTORY_VARIABLE: str(load), "GRPC_VERBOSITY": "ERROR"}
     command = [sys.executable, "-m", "locust", "-f", str(LOCUSTFILE)]
     deciding = [
@@ -237,7 +259,21 @@ def _locust(settings: SwarmSettings, load: Path) -> int:
             for _ in range(settings.workers):
                 stack.enter_context(_process(worker, environment, load / "workers.log"))
         with _process(deciding, environment, load / "locust.log") as process:
-            return process.wait(settings.length_s + PATIENCE_S)
+            ending = _wait(process, settings.length_s + PATIENCE_S, stop)
+    if ending is Ending.COMPLETED and NOTICE in (load / "locust.log").read_bytes():
+        ending = Ending.INTERRUPTED  # only Locust got the signal
+    return process.returncode, ending
+
+
+def _wait(process: subprocess.Popen[bytes], timeout_s: float, stop: StopRequest) -> Ending:
+    deadline_s = time.monotonic() + timeout_s
+    while not stop.is_made:
+        if process.poll() is not None:
+            return Ending.COMPLETED
+        if time.monotonic() > deadline_s:
+            return Ending.TIMED_OUT
+        time.sleep(POLL_S)
+    return Ending.INTERRUPTED
 
 
 @contextmanager
@@ -251,16 +287,11 @@ def _process(
         )
     try:
         yield process
-        # A worker that its master has dropped would otherwise wait for a minute.
-        for end in (process.terminate, process.kill):
-            try:
-                process.wait(STOP_TIMEOUT_S)
-                break
-            except subprocess.TimeoutExpired:
-                end()
     finally:
-        if process.poll() is None:
-            process.kill()
+        process.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(KILL_AFTER_S)
+        process.kill()
         process.wait()
 
 

@@ -40,7 +40,7 @@ class Load:
         self.bulks = bulk_pool(directory.population)
         self.client = SwarmClient(directory.target, gevent.sleep, partial(refresh, directory))
         self.acknowledged: list[bytes] = []
-        self.movements = BalanceChanges()
+        self.movements = BalanceChanges(is_complete=False)
         self.consumers = Consumers(directory)
         self.transfers = 0
         self.started_at: float | None = None  # Unix time, once the envelopes are signed
@@ -50,6 +50,7 @@ class Load:
         """Pre-signs the given numbers of single and bulk envelopes, and starts timing the run."""
         self.singles.fill(singles, _yield_to_gevent)
         self.bulks.fill(bulks, _yield_to_gevent)
+        self.movements.write(self.directory.path)
         self._started_s, self._cpu_s = time.perf_counter(), time.process_time()
         self.started_at = time.time()
 
@@ -70,6 +71,8 @@ class Load:
     def stop(self) -> None:
         """Writes the worker's statistics and acknowledged envelopes to the load directory."""
         self.consumers.close()
+        if self.started_at is None:  # stopped while signing
+            return
         pools = (self.singles, self.bulks)
         late = sum(pool.signed_late for pool in pools)
         stats = WorkerStats(
@@ -80,6 +83,7 @@ class Load:
             transfers=self.transfers,
         )
         self.directory.write_stats(stats, self.acknowledged)
+        self.movements.is_complete = True
         self.movements.write(self.directory.path)
 
 
