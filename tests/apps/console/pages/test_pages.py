@@ -395,36 +395,6 @@ def test_the_snippets_make_paid_calls(shop):
     assert tomllib.loads(html.unescape(snippets[-1]))["model"] == "m-small"
 
 
-def test_a_grant_is_shown_with_its_share(shop):
-    key, client, sponsor = shop.customer("sponsored"), shop.hub.client, shop.hub.issuer
-    pool = shop.run(client.accounts.open("USD", signer=sponsor)).id
-    shop.run(client.units.issue("USD", pool, 50_000, signer=sponsor))
-    grantee = shop.owners["sponsored"].principal
-    shop.run(client.grants.make(pool, grantee, 50_000, ratio=0.5, ends_in_s=3_600, signer=sponsor))
-    number, cost = shop.call(key, provider="lab-b"), shop.hub.labs["lab-b"].cost()
-    visitor, share = shop.visit(key), f"Grants paid 0.{cost // 2:09}".rstrip("0")
-    page = visitor.page("/account")
-    assert steps(tile(page, "Spent in")) == cost
-    assert steps(tile(page, "Available")) == 100_000 - cost // 2
-    assert [(steps(x[0]), x[1]) for x in table(page, "Grants")] == [(50_000 - cost // 2, "50%")]
-    assert share in text(page)
-    assert share in text(visitor.page(f"/calls/{number}"))
-
-    shop.run(client.payments.refund(number, 100, signer=shop.hub.labs["lab-b"].owner))
-    eventually(lambda: steps(tile(visitor.page("/account"), "Spent in")) == cost - 100)
-    paid, account = 100_000 - shop.balance("sponsored"), shop.keys.get("sponsored").account
-    own = ("/account", "/account?period=30d", "/calls", "/keys", "/statement")
-    sellers = (f"/customers/{account}", f"/team?customer={account}", "/customers?search=sponsored")
-    for page in (*map(visitor.page, own), *map(shop.staff("seller").page, sellers)):
-        note = re.search(r"before grants: (\S+) .*? paid (\S+) .*? leaves (\S+)", text(page))
-        assert [*map(steps, note.groups())] == [cost - 100, cost - 100 - paid, paid]
-    rolling = visitor.page("/account", period="30d")
-    months = re.search(r"(\S{7})-\d\d \N{EN DASH} (\S{7})", text(rolling)).groups()
-    assert all(f"/statement?month={each}" in rolling for each in months)
-    label, *_, amount = table(visitor.page("/statement"), "Unit prices")[-1]
-    assert (label, steps(amount)) == ("Total after grants", paid)
-
-
 def test_names_are_escaped_in_pages_and_exports(shop):
     lab, key = shop.hub.labs["lab-a"], shop.customer("named")
     evil = shop.run(shop.hub.join("evil", (1, 1), {"sold_as": HOSTILE}, commission="2.5"))

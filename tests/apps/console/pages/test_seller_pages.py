@@ -160,6 +160,36 @@ def test_a_statement_claims_no_balance_of_an_account_that_also_pays_elsewhere(sh
     eventually(lambda: "Balances are not shown" in statement())
 
 
+def test_a_grant_is_shown_with_its_share(shop):
+    key, client, sponsor = shop.customer("grantee"), shop.hub.client, shop.hub.issuer
+    pool = shop.run(client.accounts.open("USD", signer=sponsor)).id
+    shop.run(client.units.issue("USD", pool, 50_000, signer=sponsor))
+    grantee = shop.owners["grantee"].principal
+    shop.run(client.grants.make(pool, grantee, 50_000, ratio=0.5, ends_in_s=3_600, signer=sponsor))
+    number, cost = shop.call(key, provider="lab-b"), shop.hub.labs["lab-b"].cost()
+    visitor, share = shop.visit(key), f"Grants paid 0.{cost // 2:09}".rstrip("0")
+    page = visitor.page("/account")
+    assert steps(tile(page, "Spent in")) == cost
+    assert steps(tile(page, "Available")) == 100_000 - cost // 2
+    assert [(steps(x[0]), x[1]) for x in table(page, "Grants")] == [(50_000 - cost // 2, "50%")]
+    assert share in text(page)
+    assert share in text(visitor.page(f"/calls/{number}"))
+
+    shop.run(client.payments.refund(number, 100, signer=shop.hub.labs["lab-b"].owner))
+    eventually(lambda: steps(tile(visitor.page("/account"), "Spent in")) == cost - 100)
+    paid, account = 100_000 - shop.balance("grantee"), shop.keys.get("grantee").account
+    own = ("/account", "/account?period=30d", "/calls", "/keys", "/statement")
+    sellers = (f"/customers/{account}", f"/team?customer={account}", "/customers?search=grantee")
+    for page in (*map(visitor.page, own), *map(shop.staff("seller").page, sellers)):
+        note = re.search(r"before grants: (\S+) .*? paid (\S+) .*? leaves (\S+)", text(page))
+        assert [*map(steps, note.groups())] == [cost - 100, cost - 100 - paid, paid]
+    rolling = visitor.page("/account", period="30d")
+    months = re.search(r"(\S{7})-\d\d \N{EN DASH} (\S{7})", text(rolling)).groups()
+    assert all(f"/statement?month={each}" in rolling for each in months)
+    label, *_, amount = table(visitor.page("/statement"), "Unit prices")[-1]
+    assert (label, steps(amount)) == ("Total after grants", paid)
+
+
 def test_a_statement_has_a_line_for_each_price_of_a_day(shop):
     key = shop.customer("repriced", money=10**9)
     lab, costs = shop.run(shop.hub.join("changing", (1_000, 2_000), commission=COMMISSION)), []
