@@ -17,8 +17,10 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick import Client, HoldId
+from tallystick import AccountId, Client
 from tallystick.errors import TallystickError
+from tallystick.statements._charges import billed
+from tallystick_ledger.records import Capture, Extend, Reserve
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import AccountRow
 from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
@@ -72,15 +74,8 @@ def check(client: Client, account: str, since: int, calls: ObservedCalls) -> str
     until_s = time.monotonic() + SETTLE_TIMEOUT_S
     while (held := _on_hold(client, account)) and time.monotonic() < until_s:
         time.sleep(_POLL_S)
-    row, paid = _row(client, account), Counter[HoldId]()
-    for record in takewhile(lambda each: each.sequence >= since, client.history(account)):
-        for effect in record.effects:
-            if effect.cause is Cause.CAPTURE and effect.debit_account == row.account:
-                paid[HoldId(effect.origin)] += effect.amount
-    # A history has only the account's own share, even of 0. The hold also counts those of grants.
-    charged = Counter[str]()
-    for hold_id, found in zip(paid, client.holds.get([*paid]) if paid else [], strict=True):
-        charged[hold_id.hex()] = paid[hold_id] if found is None else found.captured
+    row = _row(client, account)
+    charged, paid = _read_charges(client, row.account, since)
     reported = {
         hold: None if cost is None else client.read_amount(cost)
         for hold, cost in calls.costs.items()
@@ -97,9 +92,31 @@ def check(client: Client, account: str, since: int, calls: ObservedCalls) -> str
         f"all {known:,} completed calls were charged what the gateway reported, and nothing is on "
         f"hold. The run cost {client.write_amount(charged.total(), row.unit)}"
     )
-    if from_grants := charged.total() - paid.total():
+    if from_grants := charged.total() - paid:
         summary += f", of which grants paid {client.write_amount(from_grants, row.unit)}"
     return summary
+
+
+def _read_charges(client: Client, account: AccountId, since: int) -> tuple[Counter[str], int]:
+    """Returns each hold's charge including grants, and the total that the account itself paid.
+
+    A payer's history omits the shares of grants, and ended holds are pruned during a long run. So a
+    charge is derived from the hold's records.
+    """
+    held, prices, paid = Counter[bytes](), Counter[bytes](), Counter[bytes]()
+    for entry in takewhile(lambda each: each.sequence >= since, client.history(account)):
+        match record := entry.record if entry.ok else None:
+            case Reserve():
+                held[entry.made] += record.maximum
+            case Extend():
+                held[record.hold] += record.additional
+            case Capture():
+                prices[record.hold] = max(prices[record.hold], record.amount)
+        for effect in entry.effects:
+            if effect.cause is Cause.CAPTURE and effect.debit_account == account:
+                paid[effect.origin] += effect.amount
+    charged = {hold.hex(): max(own, billed(prices[hold], held[hold])) for hold, own in paid.items()}
+    return Counter(charged), paid.total()
 
 
 def _on_hold(client: Client, account: str) -> int:
