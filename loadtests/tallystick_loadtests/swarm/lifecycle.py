@@ -108,7 +108,6 @@ def find_load(environment: Any) -> None:  # noqa: ANN401 - locust's own
     options = environment.parsed_options
     host = environment.profile_host = options.host or None
     is_prepared = bool(os.environ.get(DIRECTORY_VARIABLE)) or options.worker or options.master
-    environment.events.quit.add_listener(partial(finish_stopping, environment))
     try:
         if host and is_prepared:
             raise SetupFailedError(
@@ -188,6 +187,10 @@ def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
         environment.load.stop()
 
 
+def save_before_checks(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+    environment.events.quit.add_listener(partial(finish_stopping, environment))
+
+
 def finish_stopping(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
     """Saves the payments if Locust has killed `stop_load`, as it does when two stops overlap."""
     if hasattr(environment, "load") and not environment.load.movements.is_complete:
@@ -197,6 +200,7 @@ def finish_stopping(environment: Any, **_: object) -> None:  # noqa: ANN401 - lo
 def add_listeners(consumer: type[User]) -> None:
     """Connects this module to Locust. `--consumers` sets the number of `consumer` users."""
     events.init_command_line_parser.add_listener(add_options)
+    events.init.add_listener(save_before_checks)
     stop_gracefully(prepare=find_load)
     events.init.add_listener(require_requests)
     events.test_start.add_listener(partial(count_users, consumer))
