@@ -28,6 +28,10 @@ from tallystick_cli.support import key_report
 from tallystick_cli.support.amounts import format_amount
 from tallystick_cli.support.collector import without_gc
 from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.history_cache import (
+    caches_for_bills,
+    current_projection,
+)
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed, Report, Table
 from tallystick_cli.support.record_descriptions import Names
@@ -35,7 +39,6 @@ from tallystick_cli.support.report_period import (
     Period,
     RebuildOption,
     ZoneOption,
-    current_projection,
     iter_exports,
     name_texts,
     parse_period,
@@ -83,7 +86,8 @@ def bill(
         if zone == "UTC" and not options.as_json:
             _suggest_zone(opened)
         accounts = resolve_accounts(opened, None, principal.hex())
-        current = current_projection(opened, accounts, period.from_ns, rebuild=rebuild)
+        caches = caches_for_bills(opened, accounts)
+        current = current_projection(opened, accounts, period.from_ns, caches, rebuild=rebuild)
         with current as (kept, compared):
             if compared.differing:
                 raise CommandFailed(

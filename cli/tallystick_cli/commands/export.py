@@ -31,6 +31,11 @@ from tallystick.texts.text_files import locked
 from tallystick.texts.timestamps import LAST_NS, in_zone, start_of
 from tallystick_cli.support import key_report
 from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.history_cache import (
+    Cache,
+    caches_for_bills,
+    current_projection,
+)
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
 from tallystick_cli.support.report_period import (
@@ -41,7 +46,6 @@ from tallystick_cli.support.report_period import (
     RebuildOption,
     ToOption,
     ZoneOption,
-    current_projection,
     iter_exports,
     names_of_grants,
     owner_selector,
@@ -145,7 +149,9 @@ def export(
         epoch = restore_epoch(opened.client) if store else 0
         accounts = resolve_accounts(opened, account, principal, period)
         from_ns = 0 if store else period.from_ns  # finished days are compared with earlier ones
-        with current_projection(opened, accounts, from_ns, rebuild=rebuild) as (kept, compared):
+        caches = caches_for_bills(opened, accounts) if kind is Format.INVOICE else [Cache.FULL]
+        current = current_projection(opened, accounts, from_ns, caches, rebuild=rebuild)
+        with current as (kept, compared):
             if compared.differing:
                 raise CommandFailed(
                     "The local history cache does not match the ledger; nothing was written.",

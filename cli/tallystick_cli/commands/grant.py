@@ -20,6 +20,9 @@ from tallystick.statements.grant_report import Gathered, GrantReport, gather
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.history_cache import (
+    open_projection,
+)
 from tallystick_cli.support.ids import parse_id
 from tallystick_cli.support.options import (
     MAX_DAYS,
@@ -39,7 +42,7 @@ from tallystick_cli.support.output import (
     json_fields,
 )
 from tallystick_cli.support.posted_records import read_back
-from tallystick_cli.support.report_period import RebuildOption, open_projection
+from tallystick_cli.support.report_period import RebuildOption
 from tallystick_cli.support.session import Session
 from tallystick_cli.support.sponsored_grants import sponsored_grants
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account

@@ -11,13 +11,15 @@ from typing import Annotated, Any, Final
 import typer
 
 from tallystick.statements.projection_sync import Compared, follow
-from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
+from tallystick_cli.support.history_cache import (
+    Cache,
+    current_projection,
+)
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed, Report, Table
 from tallystick_cli.support.record_descriptions import Names
 from tallystick_cli.support.report_period import (
-    FILE_NAME,
     AccountsOption,
     FromOption,
     Period,
@@ -25,7 +27,6 @@ from tallystick_cli.support.report_period import (
     RebuildOption,
     ToOption,
     ZoneOption,
-    current_projection,
     names_of_grants,
     owner_selector,
     parse_period,
@@ -86,13 +87,22 @@ def statement(
 
 @follow_app.command("follow")
 def follow_accounts(
-    options: Options, account: AccountsOption = None, principal: PrincipalOption = ""
+    options: Options,
+    account: AccountsOption = None,
+    principal: PrincipalOption = "",
+    slim: Annotated[
+        bool,
+        typer.Option(
+            "--slim", help="Keep only what bills and invoices need, in a much smaller file."
+        ),
+    ] = False,
 ) -> None:
     """Keep the local history cache current until interrupted, so that bills start from it."""
     with options.session(owner=owner_selector(account, principal)) as opened:
         accounts = resolve_accounts(opened, account, principal)
-        path = opened.directory / FILE_NAME
-        with Projection(path, opened.client.ledger_id) as kept:
+        cache = Cache.SLIM if slim else Cache.FULL
+        path = cache.path(opened)
+        with cache.open(opened) as kept:
             options.report(
                 {"accounts": [each.hex() for each in accounts], "cache": str(path)},
                 f"Keeping {path} current. Press Ctrl-C to stop.",

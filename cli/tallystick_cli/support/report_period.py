@@ -1,14 +1,11 @@
 """Options and helpers for commands that report on accounts over a period."""
 
-import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import tzinfo
 from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Annotated, Final, TypeAlias
 
 import typer
@@ -16,12 +13,12 @@ import typer
 from tallystick.errors import AccessDenied, ArchiveUnavailable, InvalidArgument, ProtocolError
 from tallystick.limits import LOCAL_LOG_NS
 from tallystick.reading.history import HistoryFilter
+from tallystick.reading.posting import Side
 from tallystick.resources.grants import GrantState
-from tallystick.statements._recent import RecentProjection
+from tallystick.statements._slim import SlimProjection
 from tallystick.statements.export_rows import Exported
-from tallystick.statements.projection_sync import Compared, compare
-from tallystick.statements.sqlite_projection import DAY_NS, Projection
-from tallystick.texts.text_files import locked
+from tallystick.statements.reports import Dimension, EntryKind, Selection, sums
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
 from tallystick_cli.support.session import Owns, Session
 from tallystick_cli.support.sponsored_grants import sponsored_grants
@@ -29,6 +26,7 @@ from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
 FILE_NAME: Final = "tallystick-statements.sqlite"
+SLIM_FILE_NAME: Final = "tallystick-bills.sqlite"
 
 AccountsOption: TypeAlias = Annotated[
     list[str] | None,
@@ -202,8 +200,7 @@ def names_of_grants(
     shown, bounds = {state.account for state in followed}, (period.from_ns, period.to_ns)
     for state in followed:
         if funded := kept.given(state.account):
-            others = (AccountId(x.counterparty) for x in kept.postings(state.account, *bounds))
-            shown.update(each for each in others if each in funded)
+            shown |= funded & _counterparties(kept, state.account, period)
         for grant, payer in kept.sponsored(state.account).items():
             found[grant] = f"grant for {opened.book.account_name(payer)}"
     for owner in dict.fromkeys(state.owner for state in followed):
@@ -211,6 +208,15 @@ def names_of_grants(
             grantee = opened.book.principal_name(given.terms.grantee)
             found[grant_account(given.terms.grant)] = f"grant for {grantee}"
     return found
+
+
+def _counterparties(kept: Projection, account: AccountId, period: Period) -> set[bytes | None]:
+    """Returns the accounts that a report from this cache can list opposite an account."""
+    bounds = period.from_ns, period.to_ns
+    if not isinstance(kept, SlimProjection):
+        return {each.counterparty for each in kept.postings(account, *bounds)}
+    sides = (Selection([account], *bounds, side, kinds=list(EntryKind)) for side in Side)
+    return {x.counterparty for each in sides for x in sums(kept, each, Dimension.COUNTERPARTY)}
 
 
 def name_texts(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
@@ -227,55 +233,3 @@ def resolve_name_ids(opened: Session, names: Iterable[bytes]) -> dict[bytes, str
     return {
         name: text if counts[text] == 1 else f"{text} {name.hex()}" for name, text in texts.items()
     }
-
-
-@contextmanager
-def open_projection(
-    opened: Session, accounts: list[AccountId], *, rebuild: bool
-) -> Iterator[Projection]:
-    """Opens and locks the local cache of account history. If `rebuild` is true, first clears the
-    data of `accounts`.
-
-    Commands share the lock. A rebuild takes it exclusively, so that other commands never see a
-    partly rebuilt cache.
-    """
-    path = opened.directory / FILE_NAME
-    with locked(path, is_shared=not rebuild), Projection(path, opened.client.ledger_id) as made:
-        if rebuild:
-            for account in accounts:
-                made.forget(account)
-        yield made
-
-
-@contextmanager
-def current_projection(
-    opened: Session, accounts: list[AccountId], from_ns: int, *, rebuild: bool
-) -> Iterator[tuple[Projection, Compared]]:
-    """Yields the updated cache and its comparison with the ledger, for a report from `from_ns` on.
-
-    If the update needs an unreachable archive, a temporary cache of the recent log takes its place.
-
-    Raises:
-        ArchiveUnavailable: The report itself needs the archive.
-    """
-    client = opened.client
-    with ExitStack() as stack:
-        kept = stack.enter_context(open_projection(opened, accounts, rebuild=rebuild))
-        try:
-            compared = compare(client, kept, accounts)
-        except ArchiveUnavailable:
-            now_ns = client.now_ns()
-            since_ns = now_ns - LOCAL_LOG_NS
-            if from_ns < since_ns + DAY_NS:
-                raise
-            path = Path(stack.enter_context(TemporaryDirectory())) / FILE_NAME
-            recent = RecentProjection(path, client, since_ns, min(from_ns, now_ns))
-            kept = stack.enter_context(recent)
-            if not recent.load(accounts):
-                raise
-            logging.getLogger("tallystick").warning(
-                "The ledger's archive is unreachable. The opening balances are derived from the "
-                "present ones, so the comparison with the ledger cannot reveal a missing record."
-            )
-            compared = compare(client, kept, accounts)
-        yield kept, compared

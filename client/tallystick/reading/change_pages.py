@@ -1,12 +1,14 @@
 """The queries and pages of the change stream."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from operator import lt
 from typing import TypeAlias
 
 from tallystick import limits
 from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.reading.cursors import Cursor
-from tallystick.reading.history import HistoryFilter, HistoryRecord, decode_records
+from tallystick.reading.history import HistoryFilter, HistoryRecord, RawRecord, split_records
 from tallystick.reading.posting import Posting
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.limits import ID_BYTES
@@ -63,12 +65,16 @@ class CursorPage:
 
 @dataclass(frozen=True, slots=True)
 class EntryPage:
-    """The merged histories of a query's accounts between two cursors."""
+    """The merged histories of a query's accounts between two cursors.
+
+    For a query with `is_raw`, `raw` replaces `entries`, unless the node lacks the Changes service.
+    """
 
     entries: tuple[Entry, ...]
     cursor: Cursor
     has_more: bool = False
     unreadable: tuple[AccountId, ...] = ()
+    raw: Sequence[RawRecord] = ()
 
     def require_readable(self) -> None:
         if self.unreadable:
@@ -89,6 +95,7 @@ class ChangeQuery:
     with_conts: bool
     key: SigningKey
     page_size: int = limits.MAX_PAGE_RECORDS
+    is_raw: bool = False
 
     def request(self, cursor: Cursor) -> changes_pb2.ListChangesRequest:
         return changes_pb2.ListChangesRequest(
@@ -105,17 +112,20 @@ class ChangeQuery:
         Raises:
             ProtocolError: The response is invalid.
         """
-        records = decode_records(response, with_conts=self.with_conts)
+        records = split_records(response, with_conts=self.with_conts)
         accounts, end = _split_ids(response.accounts), response.next_sequence
         keys = [(each.sequence, account) for each, account in zip(records, accounts, strict=False)]
-        is_in_range = all(start.next_sequence <= sequence < end for sequence, _ in keys)
-        if len(accounts) != len(records) or keys != sorted(set(keys)) or not (is_in_range and end):
+        is_ordered = all(map(lt, [(start.next_sequence, b""), *keys], keys))
+        last_sequence = records[-1].sequence if records else 0
+        if len(accounts) != len(records) or not is_ordered or last_sequence >= end:
             raise ProtocolError("Invalid history response from a node: its rows are out of order.")
         if not set(accounts).issubset(self.accounts):
             raise ProtocolError("Invalid history response from a node: it has other accounts.")
-        entries = tuple(zip(accounts, records, strict=True))
-        unreadable = _split_ids(response.unreadable)
-        return EntryPage(entries, start.moved_to(end), response.has_more, unreadable)
+        cursor, unreadable = start.moved_to(end), _split_ids(response.unreadable)
+        if self.is_raw:
+            return EntryPage((), cursor, response.has_more, unreadable, records)
+        entries = tuple(zip(accounts, map(RawRecord.decode, records), strict=True))
+        return EntryPage(entries, cursor, response.has_more, unreadable)
 
 
 def _split_ids(ids: bytes) -> tuple[AccountId, ...]:

@@ -10,13 +10,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
-from typing import Final
+from typing import Final, TypeAlias
 
 from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
+    NO_ID,
     AccountId,
     EnvelopeId,
     LedgerId,
@@ -27,15 +28,16 @@ from tallystick_ledger.ids import (
     object_id,
 )
 from tallystick_ledger.limits import EFFECT_BYTES, ID_BYTES, RECORD_BYTES
-from tallystick_ledger.records import Kind, Raw, Record, decode, decode_head, head_fields
+from tallystick_ledger.records import Kind, Raw, Record, decode, decode_head
 from tallystick_ledger.results import Effect, decode_effects
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
 # ListRecordsResponse.records: numbers, flags, effects; envelope id, signer, code, detail, record.
-_ROW: Final = struct.Struct("<QQQHHI16s32sHHI8x128s16s")
+_ROW: Final = struct.Struct("<QQQH2xI16s32sH2xI8x128s16s")
 _KINDS: Final = {int(kind): kind for kind in Kind}
 _HOLD_EXPIRED: Final = 1
 _ONLY_EXPIRED: Final = 2
+_CONT_COUNT: Final = struct.Struct("<4xH")
 _CONT_HASH: Final = slice(80, 112)  # of a head that has CONTs
 
 
@@ -169,6 +171,53 @@ def _decode_record(data: bytes, conts: bytes) -> Record | Raw:
     return decode(data + conts) if conts else decode_head(data)
 
 
+@dataclass(slots=True)  # not frozen, which would triple the time to create one
+class RawRecord:
+    """A `HistoryRecord` whose code and effects have not been decoded."""
+
+    sequence: SequenceNumber
+    timestamp_ns: TimestampNs
+    flags: int
+    envelope_id: EnvelopeId
+    envelope_sequence: SequenceNumber
+    signer: PublicKey
+    code: int
+    detail: int
+    data: bytes
+    effects: bytes
+    conts: bytes
+    made: bytes
+
+    def decode(self) -> HistoryRecord:
+        """Returns the decoded record.
+
+        Raises:
+            ProtocolError: The code or an effect is invalid.
+        """
+        try:
+            code, effects = Code(self.code), tuple(decode_effects(self.effects))
+        except (LedgerError, ValueError) as error:
+            raise _invalid_response(error) from error
+        is_hidden = self.flags & _ONLY_EXPIRED
+        return HistoryRecord(
+            self.sequence,
+            self.timestamp_ns,
+            bool(self.flags & _HOLD_EXPIRED),
+            None if is_hidden else self.envelope_id,
+            None if is_hidden else self.envelope_sequence,
+            None if is_hidden else self.signer,
+            code,
+            self.detail,
+            self.data,
+            effects,
+            self.conts,
+            self.made,
+        )
+
+
+AnyRecord: TypeAlias = HistoryRecord | RawRecord
+
+
 @dataclass(frozen=True, slots=True)
 class RecordPage:
     """One page of an account's history.
@@ -202,55 +251,56 @@ def decode_records(
     Raises:
         ProtocolError: The data is invalid or inconsistent.
     """
+    return tuple(each.decode() for each in split_records(answer, with_conts=with_conts))
+
+
+def split_records(
+    answer: ledger_pb2.ListRecordsResponse | changes_pb2.ListChangesResponse, *, with_conts: bool
+) -> list[RawRecord]:
+    """Returns each history row of a response with the bytes of its effects and CONT records.
+
+    Raises:
+        ProtocolError: The data is inconsistent.
+    """
     try:
-        return tuple(_decode_records(answer.records, answer.effects, answer.conts, with_conts))
-    except (LedgerError, ValueError, struct.error) as error:
-        raise ProtocolError(f"Invalid history response from a node: {error}.") from error
+        return list(_split_records(answer.records, answer.effects, answer.conts, with_conts))
+    except (ValueError, struct.error) as error:
+        raise _invalid_response(error) from error
 
 
-def _decode_records(
+def _invalid_response(error: Exception) -> ProtocolError:
+    return ProtocolError(f"Invalid history response from a node: {error}.")
+
+
+def _split_records(
     rows: bytes, effects: bytes, conts: bytes, with_conts: bool
-) -> Iterator[HistoryRecord]:
+) -> Iterator[RawRecord]:
     start = cont_start = 0
     for row in _ROW.iter_unpack(rows):
-        (
-            sequence,
-            timestamp_ns,
-            first,
-            flags,
-            _,
-            count,
-            envelope_id,
-            signer,
-            code,
-            _,
-            detail,
-            data,
-            made,
-        ) = row
-        end = start + count * EFFECT_BYTES
-        if end > len(effects):
-            raise ValueError("the response has fewer balance effects than its records declare")
-        own, start = decode_effects(effects[start:end]), end
-        is_hidden = bool(flags & _ONLY_EXPIRED)
-        own_conts = b""
-        if with_conts and not is_hidden:
+        sequence, at_ns, first, flags, count, envelope_id, signer, code, detail, data, made = row
+        end, own_conts = start + count * EFFECT_BYTES, b""
+        if flags & _ONLY_EXPIRED:
+            data = b""
+        elif with_conts:
             own_conts = _continuation_records(data, conts, cont_start)
             cont_start += len(own_conts)
-        yield HistoryRecord(
-            SequenceNumber(sequence),
-            TimestampNs(timestamp_ns),
-            bool(flags & _HOLD_EXPIRED),
-            None if is_hidden else EnvelopeId(envelope_id),
-            None if is_hidden else SequenceNumber(first),
-            None if is_hidden else PublicKey(signer),
-            Code(code),
+        yield RawRecord(
+            sequence,
+            at_ns,
+            flags,
+            envelope_id,
+            first,
+            signer,
+            code,
             detail,
-            b"" if is_hidden else data,
-            tuple(own),
+            data,
+            effects[start:end],
             own_conts,
-            made if any(made) else b"",
+            b"" if made == NO_ID else made,
         )
+        start = end
+    if start > len(effects):
+        raise ValueError("the response has fewer balance effects than its records declare")
     if start != len(effects):
         raise ValueError("the response has more balance effects than its records declare")
     if cont_start != len(conts):
@@ -265,7 +315,7 @@ def _continuation_records(head: bytes, conts: bytes, start: int) -> bytes:
     Raises:
         ValueError: The hash does not match.
     """
-    _, _, count = head_fields(head)
+    (count,) = _CONT_COUNT.unpack_from(head)
     if count == 0:
         return b""
     own = conts[start : start + count * RECORD_BYTES]

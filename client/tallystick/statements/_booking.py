@@ -1,8 +1,14 @@
-"""Converts an account's history entries to the projection's rows, and writes them in batches."""
+"""Converts an account's history entries to the projection's rows, and writes them in batches.
+
+Nearly all entries of a busy account belong to a *call*: a priced hold without grants, and its only
+capture. The fast path books calls from their bytes. The ledger executed them, so they need no
+validation. All other entries are decoded, and take the general path.
+"""
 
 import heapq
 import sqlite3
 import struct
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -10,7 +16,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from tallystick import limits
-from tallystick.reading.history import HistoryRecord
+from tallystick.reading.history import AnyRecord, HistoryRecord, RawRecord
 from tallystick.reading.posting import (
     CHARGES,
     ESTIMATES,
@@ -26,6 +32,7 @@ from tallystick.statements._sums import EntryKind, Values
 from tallystick.statements._tables import Tables
 from tallystick.statements.usage import Counted, Usage, is_using, usage_of
 from tallystick_ledger.ids import NO_ID, AccountId, NameId
+from tallystick_ledger.limits import EFFECT_BYTES, RECORD_BYTES
 from tallystick_ledger.records import CaptureSource, Flags, Kind, Meter, Reserve
 from tallystick_ledger.results import Cause
 
@@ -35,37 +42,43 @@ _COUNTED: Final = struct.Struct(">16sQ")  # meter, quantity
 _NAMES_PAYER: Final = frozenset({Kind.RESERVE, Kind.METER})
 _OPPOSITE: Final = {Side.DEBIT: Side.CREDIT, Side.CREDIT: Side.DEBIT}
 _UNKNOWN: Final = ("", b"", b"", False)
-_SIDE: Final = 4  # columns of `charge`
+_SEQUENCE: Final = itemgetter(1)  # columns of `charge`
+_START_NS: Final = 3
 _KIND: Final = 5
 _ATTRIBUTION: Final = slice(7, 10)
 _INSERTS: Final = {
     "posting": f"INSERT INTO posting VALUES ({', '.join('?' * 22)})",  # noqa: S608 - constants
     "usage": "INSERT INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-    "origin": "INSERT OR REPLACE INTO origin VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+    "origin": "INSERT INTO origin (account, origin, side, counterparty, model, has_expired, payer, "
+    "end_user, lines, is_over) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?) "
+    "ON CONFLICT (account, origin) DO UPDATE SET side = excluded.side, "
+    "counterparty = excluded.counterparty, model = excluded.model, "
+    "has_expired = excluded.has_expired, payer = excluded.payer, end_user = excluded.end_user, "
+    "lines = excluded.lines, is_over = excluded.is_over",
     "sponsored": "INSERT OR IGNORE INTO sponsored VALUES (?, ?, ?, ?)",
-    "charge": _sums.INSERT,
 }
-_SLIM_INSERTS: Final = (
-    _INSERTS
-    | {
-        "origin": _INSERTS["origin"][:-1]  # noqa: S608 - constants
-        + ", coalesce((SELECT until_ns FROM origin WHERE account = ?1 AND origin = ?2), 0))",
-        "charge": f"{_sums.INSERT[:-1]}, ?)",
-    }
-)
-# For the fast paths, from format.md section 6.
+# For the fast path, from format.md section 6.
+_RESERVE_KIND: Final = Kind.RESERVE.to_bytes(2, "little")
+_CAPTURE_KIND: Final = Kind.CAPTURE.to_bytes(2, "little")
 _RESERVE: Final = struct.Struct("<8x16s16s16s16s")  # payer, payee, maximum, reference
 _TERMS: Final = struct.Struct("<24x16s152x16s")  # model and end user, in the CONT records
 _CAPTURE: Final = struct.Struct("<2xH2xH16s48x8s")  # flags, source, hold, time of the usage
+_EFFECT: Final = struct.Struct("<I36x16s16s16s40s")  # cause, amount, hold, card, the rest
+_WITHIN_OWN_HOLD: Final = bytes(40)  # the rest of an effect without a grant or debt
+_CONT_PAYLOAD: Final = slice(8, 112)
 _USAGE: Final = struct.Struct("<16s16sH6x")  # tier, region, number of lines
 _USAGE_LINE: Final = struct.Struct("<16sQ")
 _FINAL: Final = int(Flags.FINAL)
 _SOURCES: Final = {int(each): each.name for each in CaptureSource}
-_USUAL_CAUSES: Final = ([Cause.CAPTURE, Cause.RELEASE], [Cause.CAPTURE])
+_CAPTURED: Final = int(Cause.CAPTURE)
+_RELEASED: Final = int(Cause.RELEASE)
 _NOT_COUNTED: Final = (None, Counted())
 _BY_PAYER: Final = str(Authority.PAYER)
 _BY_PAYEE: Final = str(Authority.PAYEE)
-_Change = tuple[Side, int, int, int]  # the factors for pending and posted, and the amount
+_DEBIT: Final = Side.DEBIT
+_CREDIT: Final = Side.CREDIT
+_Change = tuple[Side, int, int]  # with what is added to the pending and the posted balance
+_Call = tuple[Side, AccountId, bytes, bytes, bytes]  # with counterparty, payer, model and end user
 _Line = tuple[Side, EntryKind, bytes, bytes]  # with the counterparty and the model
 
 
@@ -87,84 +100,107 @@ class Batch:
         self._account = account
         self._tables = Tables(db, account)
         self._meters = {meter: at for at, meter in enumerate(self._tables.meters)}
-        self._charged: dict[int, bytes] = {}  # the hold or mandate of each charge, by sequence
         self._holds: dict[bytes, _KnownHold] = {}
         self._changed: dict[bytes, _KnownHold] = {}
+        self._new_calls: dict[bytes, _Call] = {}  # open holds that only the fast path has seen
+        self._stored_ids: dict[_Call, tuple[object, ...]] = {}
         self._rows: dict[str, list[tuple[Any, ...]]] = {table: [] for table in _INSERTS}
+        self._charges: list[tuple[Any, ...]] = []  # for `_sums.insert_statement`, by sequence
 
-    def add(self, entry: HistoryRecord) -> list[_Change]:
-        """Adds the next entry, and returns its changes to the balances."""
-        changes = None
-        if entry.conts and entry.ok and entry.kind is Kind.RESERVE:
-            changes = self._reserve_fast_path(entry)
-        elif entry.conts and entry.ok and entry.kind is Kind.CAPTURE:
-            changes = self._capture_fast_path(entry)
-        return changes or [(p.side, p.pending, p.posted, p.amount) for p in self._add(entry)]
+    def add(self, entry: AnyRecord, *, needs_postings: bool = True) -> Sequence[_Change]:
+        """Adds the next entry, and returns its changes to the balances.
 
-    def _reserve_fast_path(self, entry: HistoryRecord) -> list[_Change] | None:
-        """Adds a priced hold without grants. The ledger executed it, so it needs no validation."""
+        Without `needs_postings`, a call leaves only its charge: no postings, usage or ended hold.
+        """
+        if change := self._call_fast_path(entry, needs_postings):
+            return (change,)
+        postings = self._add(entry.decode() if isinstance(entry, RawRecord) else entry)
+        return [(x.side, x.pending * x.amount, x.posted * x.amount) for x in postings]
+
+    def _call_fast_path(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
+        """Adds the hold or the capture of a call. Returns None for any other entry."""
+        if entry.code or not entry.conts:
+            return None
+        kind = entry.data[:2]
+        if kind == _RESERVE_KIND:
+            return self._open_call(entry, needs_postings)
+        return self._charge_call(entry, needs_postings) if kind == _CAPTURE_KIND else None
+
+    def _open_call(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
         payer, payee, maximum, reference = _RESERVE.unpack_from(entry.data)
-        if entry.effects or not entry.made or self._account not in (payer, payee):
+        key, account = entry.made, self._account
+        if entry.effects or not key or key in self._holds or account not in (payer, payee):
             return None
-        side, other = (Side.DEBIT, payee) if payer == self._account else (Side.CREDIT, payer)
+        side, other = (_DEBIT, payee) if payer == account else (_CREDIT, payer)
         model, end_user = _TERMS.unpack_from(entry.conts)
-        hold = _KnownHold(Origin(side, other, model), payer, end_user)
-        self._holds[entry.made] = self._changed[entry.made] = hold
-        self._rows["posting"].append((
-            self._account, entry.timestamp_ns, 0, entry.sequence, bytes(8), "RESERVE", str(side),
-            1, 0, maximum[::-1], _BY_PAYER, other, entry.made, "", "", b"", b"", b"",
-            entry.envelope_id, entry.signer, reference[::-1], 0,
-        ))  # fmt: skip
-        return [(side, 1, 0, int.from_bytes(maximum, "little"))]
-
-    def _capture_fast_path(self, entry: HistoryRecord) -> list[_Change] | None:
-        """Adds the only capture of a priced hold, if the payer alone paid it within the hold."""
-        flags, source, key, occurred = _CAPTURE.unpack_from(entry.data)
-        hold, effects, account = self._hold(key), entry.effects, self._account
-        known, causes = hold.origin, [each.cause for each in effects]
-        if not flags & _FINAL or known is None or known.has_expired or causes not in _USUAL_CAUSES:
-            return None
-        if hold.counted not in _NOT_COUNTED or known.counterparty != hold.payer != account:
-            return None
-        if any(e.origin != key or e.beyond or e.grant != NO_ID for e in effects):
-            return None
-        content = b"".join(
-            [entry.conts[at + 8 : at + 112] for at in range(0, len(entry.conts), 128)]
-        )
-        tier, region, count = _USAGE.unpack_from(content)
-        lines = tuple(_USAGE_LINE.iter_unpack(content[_USAGE.size :][: count * _USAGE_LINE.size]))
-        hold.counted, self._changed[key] = Counted(lines, is_over=True), hold
-        at_ns, side, model, source = (
-            entry.timestamp_ns,
-            str(known.side),
-            known.model,
-            _SOURCES[source],
-        )
-        changes = []
-        for part, effect in enumerate(effects):
-            cause, posted = ("RELEASE", 0) if part else ("CAPTURE", 1)
-            changes.append((known.side, -1, posted, int(effect.amount)))
+        self._new_calls[key] = side, other, payer, model, end_user
+        if needs_postings:
             self._rows["posting"].append((
-                account, at_ns, part, entry.sequence, occurred[::-1], cause, side, -1, posted,
-                effect.amount.to_bytes(_AMOUNT_BYTES, "big"), _BY_PAYEE, known.counterparty, key,
-                "captured" if effect is effects[-1] else "", source, _or_empty(effect.card), b"",
-                model if posted else b"", entry.envelope_id, entry.signer, NO_ID, 0,
+                account, entry.timestamp_ns, 0, entry.sequence, bytes(8), "RESERVE", str(side),
+                1, 0, maximum[::-1], _BY_PAYER, other, key, "", "", b"", b"", b"",
+                entry.envelope_id, entry.signer, reference[::-1], 0,
             ))  # fmt: skip
-        served = side, key, model, _or_empty(tier), _or_empty(region)
+        return side, int.from_bytes(maximum, "little"), 0
+
+    def _charge_call(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
+        flags, source, key, _ = _CAPTURE.unpack_from(entry.data)
+        effects = entry.effects
+        if not isinstance(effects, bytes):
+            effects = b"".join([each.encode() for each in effects])
+        if not flags & _FINAL or not (amounts := _captured_and_released(effects, key)):
+            return None
+        if not (call := self._new_calls.get(key) or self._known_call(key)):
+            return None
+        _, _, lines = _served_usage(entry.conts)
+        if needs_postings:
+            self._add_capture_postings(entry, effects, call)
+        if needs_postings or not self._new_calls.pop(key, None):
+            self._hold_for_update(key).counted = Counted(lines, is_over=True)
+        amount, released = amounts
+        is_estimate = _SOURCES[source] in ESTIMATES
+        values: Values = [1, amount, 0, 1, amount] if is_estimate else [1, amount, 0, 0, 0]
+        self._set_quantities(values, lines)
+        if not (ids := self._stored_ids.get(call)):
+            side, *parties, end_user = call
+            ids = self._encode(side, EntryKind.CHARGE, *parties, _or_empty(end_user), 0)
+            self._stored_ids[call] = ids
+        if _sums.fits_one_row(values):
+            self._charges.append(
+                (self._tables.key, entry.sequence, 0, entry.timestamp_ns, *ids, 0, 0, *values, key)
+            )
+        else:
+            self._add_charge(entry, [(*ids, *row) for row in _sums.split(values)], key)
+        return call[0], -amount - released, amount
+
+    def _known_call(self, key: bytes) -> _Call | None:
+        """Returns an earlier hold, if it is open, uncharged, and seen by its payer or payee."""
+        hold = self._hold(key)
+        known = hold.origin
+        if known is None or known.has_expired or hold.counted not in _NOT_COUNTED:
+            return None
+        if hold.payer not in (known.counterparty, self._account):
+            return None
+        return known.side, known.counterparty, hold.payer, known.model, hold.end_user
+
+    def _add_capture_postings(self, entry: AnyRecord, effects: bytes, call: _Call) -> None:
+        _, source, key, occurred = _CAPTURE.unpack_from(entry.data)
+        side, counterparty, _, model, _ = call
+        account, at_ns = self._account, entry.timestamp_ns
+        last_part = len(effects) // EFFECT_BYTES - 1
+        for part, (_, amount, _, card, _) in enumerate(_EFFECT.iter_unpack(effects)):
+            cause, posted = ("RELEASE", 0) if part else ("CAPTURE", 1)
+            self._rows["posting"].append((
+                account, at_ns, part, entry.sequence, occurred[::-1], cause, str(side), -1, posted,
+                amount[::-1], _BY_PAYEE, counterparty, key, "captured" if part == last_part else "",
+                _SOURCES[source], _or_empty(card), b"", model if posted else b"",
+                entry.envelope_id, entry.signer, NO_ID, 0,
+            ))  # fmt: skip
+        tier, region, lines = _served_usage(entry.conts)
+        served = str(side), key, model, _or_empty(tier), _or_empty(region)
         self._rows["usage"] += [
             (account, at_ns, meter, entry.sequence, 0, *served, used.to_bytes(_AMOUNT_BYTES, "big"))
             for meter, used in lines
         ]
-        amount, is_estimate = effects[0].amount, int(source in ESTIMATES)
-        values: Values = [1, amount, 0, is_estimate, amount if is_estimate else 0]
-        self._set_quantities(values, lines)
-        self._charged[entry.sequence] = key
-        ids = known.counterparty, hold.payer, model, _or_empty(hold.end_user)
-        self._rows["charge"] += [
-            (account, entry.sequence, line, at_ns, side, int(EntryKind.CHARGE), *ids, 0, *row)
-            for line, row in enumerate(_sums.split(values))
-        ]
-        return changes
 
     def _add(self, entry: HistoryRecord) -> Sequence[Posting]:
         named = bytes(entry.data[_HOLD])
@@ -213,7 +249,7 @@ class Batch:
             rows = list(group)
             posted = [each for each in rows if isinstance(each, Posting)]
             self._add_sums(posted, [each for each in rows if isinstance(each, Usage)], None)
-            if len(self._rows["charge"]) >= limits.MAX_PAGE_RECORDS:
+            if len(self._charges) >= limits.MAX_PAGE_RECORDS:
                 self.write()
         self.write()
 
@@ -234,35 +270,50 @@ class Batch:
         self.write()
 
     def write(self) -> None:
+        for key in list(self._new_calls):
+            self._hold_for_update(key)
         for key, hold in self._changed.items():
             self._rows["origin"].append((self._account, key, *_hold_row(hold)))
-        inserts = _INSERTS
-        if self._tables.zone:
-            inserts, self._rows["charge"] = _SLIM_INSERTS, [*map(self._slim, self._rows["charge"])]
         for table, rows in self._rows.items():
-            # `sqlite3` looks for an adapter for each `bytes`, but not for a `bytearray`.
-            columns = [
-                map(bytearray, each) if isinstance(each[0], bytes) else each
-                for each in zip(*rows, strict=True)
-            ]
-            self._db.executemany(inserts[table], zip(*columns, strict=True))
-        if charges := self._rows["charge"]:
-            _sums.roll_up(self._tables, from_ns=charges[0][3])
+            self._insert(_INSERTS[table], rows)
+        for length, charges in groupby(sorted(self._charges, key=len), len):
+            self._insert(_sums.insert_statement(self._tables, length), charges)
+        if self._charges:
+            _sums.roll_up(self._tables, from_ns=self._charges[0][_START_NS])
             self._db.execute(
                 "UPDATE account SET meters = ? WHERE account = ?",
                 (b"".join(self._meters), self._account),
             )
         self._holds, self._changed, self._rows = {}, {}, {table: [] for table in _INSERTS}
-        self._charged = {}
+        self._charges = []
 
-    def _slim(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Returns a row of `charge` as a slim file stores it, with the hold on the first line."""
-        ids = (self._tables.encode(each, add=True) for each in row[_SIDE : _ATTRIBUTION.stop])
-        hold = b"" if row[2] else self._charged.get(row[1], b"")
-        return self._tables.key, *row[1:_SIDE], *ids, *row[_ATTRIBUTION.stop :], hold
+    def _insert(self, statement: str, rows: Iterable[tuple[Any, ...]]) -> None:
+        # `sqlite3` looks for an adapter for each `bytes`, but not for a `bytearray`.
+        columns = [
+            map(bytearray, each) if isinstance(each[0], bytes) else each
+            for each in zip(*rows, strict=True)
+        ]
+        self._db.executemany(statement, zip(*columns, strict=True))
+
+    def _encode(self, side: Side, kind: EntryKind, *rest: object) -> tuple[object, ...]:
+        """Returns the columns of `charge` from `side` to `cited`, as the file stores them."""
+        return tuple([self._tables.encode(x, add=True) for x in (str(side), int(kind), *rest)])
+
+    def _add_charge(
+        self, of: AnyRecord | Posting | Usage, rows: Iterable[tuple[object, ...]], hold: bytes
+    ) -> None:
+        """Adds a record's rows, which start at the column `side`. The first one names the hold."""
+        self._charges += [
+            (self._tables.key, of.sequence, line, of.timestamp_ns, *row, b"" if line else hold)
+            for line, row in enumerate(rows)
+        ]
 
     def _hold(self, key: bytes) -> _KnownHold:
-        if key not in self._holds:
+        if call := self._new_calls.pop(key, None):
+            side, counterparty, payer, model, end_user = call
+            hold = _KnownHold(Origin(side, counterparty, model), payer, end_user)
+            self._holds[key] = self._changed[key] = hold
+        elif key not in self._holds:
             query = "SELECT * FROM origin WHERE account = ? AND origin = ?"
             row = self._db.execute(query, (self._account, key)).fetchone()
             self._holds[key] = _KnownHold() if row is None else _hold_from_row(row)
@@ -290,15 +341,13 @@ class Batch:
         first = next((each for each in paying if each.cause in CHARGES), None) or (
             usages[0] if usages else paying[0]
         )
-        if usages or any(each.cause in CHARGES for each in paying):
-            self._charged[first.sequence] = first.origin
         hold = metered or self._hold(first.origin)
         other = hold.origin.counterparty if hold.origin else b""
         if usages:
             self._add_usage(lines, postings, usages, other)
         tag = _or_empty(hold.end_user)
         cited = max((each.cited for each in paying), default=0)
-        rows, start = self._rows["charge"], len(self._rows["charge"])
+        rows = []
         for (side, kind, counterparty, model), values in lines.items():
             found: tuple[bytes | int, ...]
             found = hold.payer or other or _own_payer(paying) or counterparty, model, tag, 0
@@ -307,9 +356,10 @@ class Batch:
             elif kind is EntryKind.CORRECTION:
                 found = *(self._cited_payment(cited) or (counterparty, model, b"")), cited
             customer = found[0] if side is Side.CREDIT else self._account
-            key = first.timestamp_ns, str(side), int(kind), counterparty, customer, *found[1:]
-            for row in _sums.split(values):
-                rows.append((self._account, first.sequence, len(rows) - start, *key, *row))
+            ids = self._encode(side, kind, counterparty, customer, *found[1:])
+            rows += [(*ids, *row) for row in _sums.split(values)]
+        is_charge = usages or any(each.cause in CHARGES for each in paying)
+        self._add_charge(first, rows, first.origin if is_charge else b"")
 
     def _add_usage(
         self,
@@ -331,18 +381,44 @@ class Batch:
     def _set_quantities(self, values: Values, quantities: Iterable[tuple[bytes, int]]) -> None:
         for meter, quantity in quantities:
             at = _sums.FIELD_COUNT + self._meters.setdefault(meter, len(self._meters))
-            values += [None] * (at + 1 - len(values))
+            while len(values) <= at:
+                values.append(None)
             values[at] = quantity
 
     def _cited_payment(self, sequence: int) -> tuple[bytes, ...]:
         """Returns the customer, model and end user of the payment that a correction cites."""
         query = "SELECT * FROM charge WHERE account = ? AND sequence = ?"
-        rows = [row for row in self._rows["charge"] if row[1] == sequence]
-        rows += [
-            (*row[: _ATTRIBUTION.start], *map(self._tables.decode, row[_ATTRIBUTION]))
-            for row in self._db.execute(query, (self._tables.key, sequence))
-        ]
-        return min(rows, key=itemgetter(_KIND))[_ATTRIBUTION] if rows else ()
+        start = bisect_left(self._charges, sequence, key=_SEQUENCE)
+        rows = self._charges[start : bisect_right(self._charges, sequence, key=_SEQUENCE)]
+        rows += self._db.execute(query, (self._tables.key, sequence))
+        stored = min(rows, key=itemgetter(_KIND))[_ATTRIBUTION] if rows else ()
+        return tuple(map(self._tables.decode, stored))
+
+
+def _captured_and_released(effects: bytes, hold: bytes) -> tuple[int, int] | None:
+    """Returns a capture's amounts, if the payer alone paid it within the hold."""
+    if len(effects) not in (EFFECT_BYTES, 2 * EFFECT_BYTES):
+        return None
+    cause, captured, origin, _, rest = _EFFECT.unpack_from(effects)
+    if cause != _CAPTURED or origin != hold or rest != _WITHIN_OWN_HOLD:
+        return None
+    released = b""
+    if len(effects) > EFFECT_BYTES:
+        cause, released, origin, _, rest = _EFFECT.unpack_from(effects, EFFECT_BYTES)
+        if cause != _RELEASED or origin != hold or rest != _WITHIN_OWN_HOLD:
+            return None
+    return int.from_bytes(captured, "little"), int.from_bytes(released, "little")
+
+
+def _served_usage(conts: bytes) -> tuple[bytes, bytes, tuple[tuple[NameId, int], ...]]:
+    """Returns the tier, the region and the meters' quantities in a capture's CONT records."""
+    content = b""
+    while conts:
+        content += conts[_CONT_PAYLOAD]
+        conts = conts[RECORD_BYTES:]
+    tier, region, count = _USAGE.unpack_from(content)
+    lines = content[_USAGE.size : _USAGE.size + count * _USAGE_LINE.size]
+    return tier, region, tuple(_USAGE_LINE.iter_unpack(lines))
 
 
 def _posted_totals(postings: Sequence[Posting]) -> dict[_Line, Any]:
@@ -384,9 +460,9 @@ def _hold_from_row(row: tuple[Any, ...]) -> _KnownHold:
 
 def _hold_row(hold: _KnownHold) -> tuple[object, ...]:
     known, counted = hold.origin, hold.counted or Counted()
-    origin = known and (known.side, known.counterparty, known.model, known.has_expired)
+    origin = known and (str(known.side), known.counterparty, known.model, int(known.has_expired))
     lines = b"".join([_COUNTED.pack(*line) for line in counted.lines])
-    return *(origin or _UNKNOWN), hold.payer, hold.end_user, lines, counted.is_over
+    return *(origin or _UNKNOWN), hold.payer, hold.end_user, lines, int(counted.is_over)
 
 
 def _posting_row(account: AccountId, posting: Posting) -> tuple[object, ...]:

@@ -7,7 +7,7 @@ release, therefore invalidates the cursor without knowing about it.
 from collections.abc import Sequence
 
 from tallystick.reading.cursors import Cursor
-from tallystick.reading.history import HistoryRecord
+from tallystick.reading.history import AnyRecord
 from tallystick.statements.sqlite_projection import Followed, Projection
 
 
@@ -31,7 +31,7 @@ class StoredCursors:
         state: Followed,
         old: Cursor | None,
         new: Cursor,
-        entries: Sequence[HistoryRecord] = (),
+        entries: Sequence[AnyRecord] = (),
     ) -> bool:
         """Books the entries between two cursors, and stores the new cursor.
 
@@ -43,7 +43,7 @@ class StoredCursors:
         with projection._transaction():  # noqa: SLF001
             if projection.followed(account) != state or self.get(state) != old:
                 return False
-            projection.book(account, entries, 0)
+            projection._book(account, entries, 0)  # noqa: SLF001
             self._db.execute(
                 "UPDATE account SET next_sequence = ? WHERE account = ?",
                 (new.next_sequence, account),

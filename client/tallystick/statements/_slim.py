@@ -1,9 +1,12 @@
-"""The console's projection, whose size depends on the rate of calls and not on the ledger's age.
+"""The projection without postings, for the console and for bills.
 
     the last entry    its postings and usage, by which `Sync` tells whether a restore has lost it
     while needed      a hold, until the ledger can no longer charge it
     `keep_days`       single charges; `_old_charges` reads older ones from the ledger
     permanently       the sums by day and month
+
+The file for bills keeps every charge, so any period is exact in any zone. It also keeps the GRANT
+postings, which tell a discount from a subsidy. Several processes can write to it.
 
 Sums are added while booking, so deleting charges never changes them. Ages are counted from the
 account's last entry, so no clock is trusted.
@@ -16,16 +19,18 @@ of an account whose key was revoked therefore survive a restore.
 
 import logging
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from dataclasses import astuple, dataclass
 from pathlib import Path
 from typing import Final
 
+from tallystick.client import Client
 from tallystick.errors import ConfigurationError
-from tallystick.reading.history import HistoryRecord
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import AnyRecord, HistoryRecord
 from tallystick.reading.posting import CHARGES
 from tallystick.statements import _sums
-from tallystick.statements._sync_steps import Sync
+from tallystick.statements._sync_steps import Sync, _columns
 from tallystick.statements._tables import Tables
 from tallystick.statements.sqlite_projection import (
     _BUSY_S,
@@ -34,6 +39,7 @@ from tallystick.statements.sqlite_projection import (
     Followed,
     Projection,
 )
+from tallystick.statements.statement import Columns
 from tallystick.texts.timestamps import LAST_NS, in_zone, month_of, parse_zone
 from tallystick_ledger.ids import AccountId, LedgerId
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
@@ -80,6 +86,13 @@ _ENDED_HOLDS: Final = f"""
 SELECT CASE cause WHEN 'CLAIM' THEN {LAST_NS} WHEN 'EXPIRY' THEN timestamp_ns + ? ELSE 1 END,
     account, origin FROM posting WHERE account = ? AND (end_state != '' OR cause = 'CLAIM')
 """  # noqa: S608 - a constant
+_CREATE_GRANT_POSTINGS: Final = """
+CREATE TABLE grant_posting AS SELECT * FROM posting LIMIT 0;
+CREATE UNIQUE INDEX grant_posting_by_time ON grant_posting (account, timestamp_ns, part)
+"""
+_KEEP_GRANT_POSTINGS: Final = """
+INSERT OR IGNORE INTO grant_posting SELECT * FROM posting WHERE account = ? AND cause = 'GRANT'
+"""
 _DROP_POSTINGS: Final = """
 DELETE FROM posting WHERE account = :account AND timestamp_ns < :ns;
 DELETE FROM usage WHERE account = :account AND timestamp_ns < :ns;
@@ -115,12 +128,13 @@ class Retention:
 
     Attributes:
         keep_days: The days of single charges. It must exceed the correction window, because a
-            refund takes its customer, model and end user from the charge that it cites.
+            refund takes its customer, model and end user from the charge that it cites. None keeps
+            all charges and the GRANT postings, and needs a file that was created that way.
         zone: The name of the time zone that defines the days of the sums.
         hold_retention_ns: The ledger's parameter, or None if it is unknown.
     """
 
-    keep_days: int = 100
+    keep_days: int | None = 100
     zone: str = "UTC"
     hold_retention_ns: int | None = None
 
@@ -131,7 +145,10 @@ class SlimProjection(Projection):
         super().__init__(path, ledger_id)
         self._retention = retention
         self.zone: Final = parse_zone(retention.zone)
-        self._keep_ns = retention.keep_days * DAY_NS
+        self._is_for_bills = retention.keep_days is None
+        self._keep_ns = LAST_NS if retention.keep_days is None else retention.keep_days * DAY_NS
+        # Booking removes an account as soon as the account has had these balances.
+        self.awaited: Final = dict[AccountId, Columns]()
         try:
             if self._stored_zone() != retention.zone:
                 with self._transaction():
@@ -149,6 +166,8 @@ class SlimProjection(Projection):
             return
         if old is None:
             self._run(_CONVERT)
+            if self._is_for_bills:
+                self._run(_CREATE_GRANT_POSTINGS)
         db.execute("UPDATE meta SET version = ?, zone = ?", (_SLIM_VERSION, zone))
         for account in self.accounts():
             state, tables = self._require(account), Tables(db, account)
@@ -165,28 +184,25 @@ class SlimProjection(Projection):
         for statement in script.split(";"):
             self._db.execute(statement, {"account": account, **values})
 
-    def book(
-        self, account: AccountId, entries: Iterable[HistoryRecord], next_sequence: int
-    ) -> None:
-        entries, resume_ns = list(entries), self._require(account).resume_ns
-        next_ns = next((x.timestamp_ns for x in entries if x.timestamp_ns >= resume_ns), 0)
+    def _apply(self, state: Followed, entries: Sequence[AnyRecord]) -> None:
+        account, next_ns = state.account, entries[0].timestamp_ns
         query = "SELECT coalesce(max(next_ns), 0) FROM resume_point WHERE account = ?"
         if next_ns > self._db.execute(query, (account,)).fetchone()[0] + _RESUME_EVERY_NS:
-            with self._transaction():
-                self._drop_ended_holds(state := self._require(account))
-                values = {"next": next_ns, "oldest": next_ns - _RESUME_KEPT_NS}
-                self._execute(_SAVE, account, resume=state.resume_ns, **values)
-        super().book(account, entries, next_sequence)
+            self._drop_ended_holds(state)
+            values = {"next": next_ns, "oldest": next_ns - _RESUME_KEPT_NS}
+            self._execute(_SAVE, account, resume=state.resume_ns, **values)
+        changes = self._write_entries(state, entries, postings_from_ns=entries[-1].timestamp_ns)
+        self._drop_postings(self._require(account))
+        if account in self.awaited and astuple(self.awaited[account]) in changes.values():
+            del self.awaited[account]
 
     def trim(self, account: AccountId) -> None:
-        """Deletes the postings before the last entry, ended holds, and some old charges."""
+        """Deletes some of the charges that are older than `keep_days`."""
         state, tables = self._require(account), Tables(self._db, account)
         before_ns = state.resume_ns - self._keep_ns
-        has_old = _sums.next_charge_ns(tables, 0) < before_ns
-        if not has_old and tables.postings_from_ns >= state.resume_ns - 1:
+        if _sums.next_charge_ns(tables, 0) >= before_ns:
             return
         with self._transaction():
-            self._drop_postings(state)
             last_ns, sequence = self._db.execute(
                 "SELECT max(start_ns), sequence FROM (SELECT start_ns, sequence FROM charge "
                 "WHERE account = ? AND start_ns < ? ORDER BY start_ns LIMIT ?)",
@@ -203,6 +219,9 @@ class SlimProjection(Projection):
                 )
 
     def _drop_postings(self, state: Followed) -> None:
+        """Deletes the postings before the last entry, and the holds that have ended."""
+        if self._is_for_bills:
+            self._db.execute(_KEEP_GRANT_POSTINGS, (state.account,))
         self._drop_ended_holds(state)
         self._execute(_DROP_POSTINGS, state.account, ns=max(0, state.resume_ns - 1))
 
@@ -251,16 +270,18 @@ class SlimProjection(Projection):
             if self._require(account).resume_ns != state.resume_ns:
                 return
             lost_ns = _sums.next_charge_ns(Tables(self._db, account), from_ns)
-            if is_removed := self._remove_from(account, from_ns):
+            if self._remove_from(account, from_ns):
                 latest_ns = min(lost_ns, state.resume_ns - 1)
                 self._execute(_MARK_STALE, account, ns=from_ns, latest=latest_ns)
-        if not is_removed:
-            self._start_over(state)
+            else:
+                self._start_over(state)
 
     def resume(self, state: Followed) -> None:
         """Returns a stale account to its last resume point, or else to its first entry."""
         account = state.account
         with self._transaction():
+            if not self.kept(account).is_stale:  # another process was first
+                return
             query = "SELECT max(resume_ns), columns, next_ns FROM resume_point WHERE account = ?"
             resume_ns, columns, next_ns = self._db.execute(query, (account,)).fetchone()
             kept_ns = Tables(self._db, account).charges_from_ns
@@ -268,8 +289,8 @@ class SlimProjection(Projection):
             is_usable = next_ns and (not kept_ns or next_ns - CORRECTION_WINDOW_NS >= kept_ns)
             if is_usable and self._remove_from(account, resume_ns):
                 self._execute(_RESUME, account, ns=resume_ns, columns=columns)
-                return
-        self._start_over(state)
+            else:
+                self._start_over(state)
 
     def _remove_from(self, account: AccountId, from_ns: int) -> bool:
         """Removes all postings, and the charges from `from_ns` on. Returns False instead if that
@@ -283,6 +304,11 @@ class SlimProjection(Projection):
             "DELETE FROM sponsored WHERE account = ? AND sequence >= ?",
             (account, _sums.next_sequence(tables, from_ns)),
         )
+        if self._is_for_bills:
+            self._db.execute(
+                "DELETE FROM grant_posting WHERE account = ? AND timestamp_ns >= ?",
+                (account, from_ns),
+            )
         if first_ns < LAST_NS:
             _sums.remove_from(tables, first_ns)
         self._execute(_DROP_POSTINGS, account, ns=LAST_NS)
@@ -296,6 +322,12 @@ class SlimProjection(Projection):
 
     def kept(self, account: AccountId) -> Tables:
         return Tables(self._db, account)
+
+    def given(self, account: AccountId) -> set[AccountId]:
+        if not self._is_for_bills:
+            return super().given(account)
+        query = "SELECT counterparty FROM grant_posting WHERE account = ? AND side = 'debit'"
+        return {AccountId(grant) for (grant,) in self._db.execute(query, (account,))}
 
     def holds(self, account: AccountId, first: int, last: int) -> dict[int, bytes]:
         """Returns the hold or mandate of each charge in an inclusive range of sequence numbers."""
@@ -322,29 +354,63 @@ class SlimProjection(Projection):
 
 @dataclass(frozen=True, slots=True)
 class SlimSync(Sync):
-    """Trims while it compares, and resumes stale accounts."""
+    """Trims while it reads, compares without postings, and resumes stale accounts."""
 
     projection: SlimProjection
 
-    def _trim(self, accounts: Sequence[AccountId]) -> None:
-        for account in accounts:
-            self.projection.trim(account)
+    def _differing(
+        self, accounts: Sequence[AccountId]
+    ) -> Generator[None, None, tuple[AccountId, ...]]:
+        awaited = self.projection.awaited
+        yield from self._await_balances(accounts)
+        for account in [each for each in accounts if each in awaited]:
+            # Another process may have booked the matching entry, so repeat as the only writer.
+            with self.projection._transaction():  # noqa: SLF001
+                for _ in self._await_balances([account]):
+                    pass
+        return tuple(each for each in accounts if each in awaited)
+
+    def _await_balances(self, accounts: Sequence[AccountId]) -> Iterator[None]:
+        """Books until each account has had the ledger's present balances, or its history ends."""
+        awaited = self.projection.awaited
+        before = [self.projection.followed(account) for account in accounts]
+        for row, state in zip(self._rows(accounts), before, strict=True):
+            if state and state.columns == _columns(row):
+                awaited.pop(row.account, None)
+                continue
+            awaited[row.account] = _columns(row)
+            for _ in self._sync_account(row.account):
+                if row.account not in awaited:
+                    break
+                yield
 
     def _sync_account(self, account: AccountId) -> Iterator[None]:
-        while state := self.projection.followed(account):
-            if self.projection.kept(account).is_stale:
-                self._rows([account])  # nothing more is removed unless it can be read again
-                self.projection.resume(state)
-            for _ in Sync._sync_account(self, account):  # noqa: SLF001 - slots break `super()`
-                yield
-                if self.projection.kept(account).is_stale:
-                    break
-            else:
-                return
+        for _ in Sync._sync_account(self, account):  # noqa: SLF001 - slots break `super()`
+            self.projection.trim(account)
+            yield
+        self.projection.trim(account)
+
+    def _bookable_state(self, account: AccountId) -> Followed | None:
+        projection = self.projection
+        while True:
+            with projection.snapshot():
+                state, is_stale = projection.followed(account), projection.kept(account).is_stale
+            if state is None or not is_stale:
+                return state
+            self._rows([account])  # nothing more is removed unless it can be read again
+            projection.resume(state)
 
     def _matches(self, account: AccountId, entry: HistoryRecord) -> list[bool]:
-        tables, at_ns = self.projection.kept(account), entry.timestamp_ns
-        if at_ns >= tables.postings_from_ns:
-            return Sync._matches(self, account, entry)  # noqa: SLF001
-        is_charge = _sums.next_charge_ns(tables, at_ns) == at_ns
-        return [_sums.next_sequence(tables, at_ns) == entry.sequence] if is_charge else []
+        with self.projection.snapshot():
+            tables, at_ns = self.projection.kept(account), entry.timestamp_ns
+            if at_ns >= tables.postings_from_ns:
+                return Sync._matches(self, account, entry)  # noqa: SLF001
+            is_charge = _sums.next_charge_ns(tables, at_ns) == at_ns
+            return [_sums.next_sequence(tables, at_ns) == entry.sequence] if is_charge else []
+
+
+def sync_of(client: Client, projection: Projection, signer: Signer | None = None) -> Sync:
+    """Returns the `Sync` for the kind of projection."""
+    if isinstance(projection, SlimProjection):
+        return SlimSync(client, projection, signer)
+    return Sync(client, projection, signer)

@@ -89,7 +89,10 @@ CREATE TABLE sponsored (
     account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
 ) WITHOUT ROWID;
 """ + "".join(CREATE[table] for table in FULL_SUMS)
-INSERT: Final = f"INSERT INTO charge VALUES ({', '.join('?' * (13 + _WIDTH))})"  # noqa: S608
+_CHARGE_KEYS: Final = (
+    *("account", "sequence", "line", "start_ns", "side", "kind", "counterparty", "customer"),
+    *("model", "end_user", "cited", "first_value", "shift"),
+)
 _ADD: Final = ", ".join(f"{v} = coalesce({v} + excluded.{v}, {v}, excluded.{v})" for v in _VALUES)
 
 
@@ -100,6 +103,22 @@ class EntryKind(IntEnum):
     CORRECTION = 1  # a refund, an accepted dispute or a repricing
     USAGE = 2  # usage for which nothing was paid
     TRANSFER = 3  # any other change of the balance, such as a top-up
+
+
+def insert_statement(tables: Tables, length: int) -> str:
+    """Returns the statement for rows of `charge` that have `length` items: the leading columns, and
+    then the hold, which only a slim file stores. The remaining values are NULL.
+    """
+    columns = ", ".join([*_CHARGE_KEYS, *_VALUES][: length - 1])
+    places = ", ".join("?" * (length - 1))
+    if tables.zone:
+        return f"INSERT INTO charge ({columns}, hold) VALUES ({places}, ?)"  # noqa: S608
+    return f"INSERT INTO charge ({columns}) SELECT {places} WHERE ? NOT NULL"
+
+
+def fits_one_row(values: Values) -> bool:
+    """Whether values that are not negative need no `split`."""
+    return len(values) <= _WIDTH and max(filter(None, values)) < _LIMB
 
 
 def split(values: Values) -> Iterator[tuple[int | None, ...]]:

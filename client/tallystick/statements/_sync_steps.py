@@ -1,22 +1,29 @@
-"""Updates the projection from the ledger one page at a time, and repairs it after a restore.
+"""Updates the projection from the ledger in steps of a few pages, and repairs it after a restore.
 
-Each page is stored with the change stream's cursor, so an idle account needs no old log, and no
+Each step is stored with the change stream's cursor, so an idle account needs no old log, and no
 page is ever applied on top of entries that a restore has lost. One node's word is not enough: only
 what a restore decision of the operators discards is removed.
 """
 
 import logging
+import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from tallystick.base.blocking_calls import run
 from tallystick.client import Client
 from tallystick.errors import InvalidArgument, LedgerRestored
 from tallystick.keys.keyfile import Signer
-from tallystick.limits import DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS
-from tallystick.reading.change_pages import CursorPage
-from tallystick.reading.cursors import Cursor, kept_by_all_restores
-from tallystick.reading.history import HistoryFilter, HistoryRecord
+from tallystick.limits import (
+    BOOKING_STEP_MS,
+    DEFAULT_PAGE_RECORDS,
+    MAX_BOOKED_PAGES,
+    MAX_PAGE_RECORDS,
+)
+from tallystick.reading.change_pages import ChangeQuery
+from tallystick.reading.cursors import Cursor, kept_by_all_restores, parse_cursor
+from tallystick.reading.history import AnyRecord, HistoryFilter, HistoryRecord
 from tallystick.statements._cursors import StoredCursors
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick.statements.statement import Columns
@@ -28,13 +35,21 @@ _LOG: Final = logging.getLogger("tallystick")
 
 
 @dataclass(frozen=True, slots=True)
+class _Page:
+    records: list[AnyRecord]
+    cursor: Cursor
+    has_more: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Sync:
-    """The generators yield between an account's pages. They can be abandoned there, because each
-    page is stored with the point at which to resume.
+    """The generators yield between an account's steps. They can be abandoned there, because each
+    step is stored with the point at which to resume.
 
     Attributes:
         before_rewind: Gets an account's state, and the time from which its entries are lost.
         deadline_s: The timeout for a page, in place of the client's.
+        on_progress: Gets an account that has more to read, and its next sequence number.
     """
 
     client: Client
@@ -42,6 +57,7 @@ class Sync:
     signer: Signer | None = None
     before_rewind: Callable[[Projection, Followed, int], None] | None = None
     deadline_s: int | None = None
+    on_progress: Callable[[AccountId, int], None] | None = None
 
     def catch_up(self, accounts: Sequence[AccountId]) -> Iterator[None]:
         if unknown := [each for each in accounts if self.projection.followed(each) is None]:
@@ -54,27 +70,37 @@ class Sync:
         self, accounts: Sequence[AccountId]
     ) -> Generator[None, None, tuple[int, tuple[AccountId, ...]]]:
         """Returns the fields of `projection_sync.Compared`."""
-        projection = self.projection
         log_time_ns = self.client.status(linearizable=True, signer=self.signer).log_time_ns
-        for _ in self.catch_up(accounts):
-            self._trim(accounts)
-            yield
+        yield from self.catch_up(accounts)
+        differing = yield from self._differing(accounts)
+        for account in accounts:
+            self.projection.note_check(account, log_time_ns, agrees=account not in differing)
+        return log_time_ns, differing
+
+    def finish_comparison(self, accounts: Sequence[AccountId]) -> tuple[int, tuple[AccountId, ...]]:
+        """Runs all steps of `compare`, and returns its result."""
+        steps = self.compare(accounts)
+        try:
+            while True:
+                next(steps)
+        except StopIteration as end:
+            log_time_ns, differing = end.value
+            return log_time_ns, differing
+
+    def _differing(
+        self, accounts: Sequence[AccountId]
+    ) -> Generator[None, None, tuple[AccountId, ...]]:
+        """Returns the accounts that never have the ledger's present balances from here on."""
+        projection = self.projection
         before = [projection.followed(account) for account in accounts]
         rows = self._rows(accounts)
         yield from self.catch_up(accounts)
-        differing = tuple(
+        return tuple(
             row.account
             for row, state in zip(rows, before, strict=True)
             if state is None
             or _columns(row) not in projection.passed(row.account, state.columns, state.resume_ns)
         )
-        for account in accounts:
-            projection.note_check(account, log_time_ns, agrees=account not in differing)
-        self._trim(accounts)
-        return log_time_ns, differing
-
-    def _trim(self, accounts: Sequence[AccountId]) -> None:
-        """Called whenever `compare` needs no earlier postings. A full projection keeps them."""
 
     def discarded_from_ns(self, state: Followed) -> int:
         """Returns the time from which the restores that were decided after an account's last entry
@@ -95,39 +121,57 @@ class Sync:
 
     def _sync_account(self, account: AccountId) -> Iterator[None]:
         # The first page is small, so that every attempt makes progress even on a slow node.
-        size, cursors = DEFAULT_PAGE_RECORDS, StoredCursors(self.projection)
-        while state := self.projection.followed(account):
-            cursor = cursors.get(state)
+        size, page_count, cursors = DEFAULT_PAGE_RECORDS, 1, StoredCursors(self.projection)
+        while state := self._bookable_state(account):
+            cursor, began_ns = cursors.get(state), time.monotonic_ns()
             page = self._next_page(state, cursor, size)
-            if isinstance(page, CursorPage):
+            if isinstance(page, _Page):
+                page = self._extended(state, page, page_count - 1)
                 if cursors.advance(state, cursor, page.cursor, page.records) and not page.has_more:
                     return
+                if size == MAX_PAGE_RECORDS:
+                    page_count = _next_page_count(page_count, time.monotonic_ns() - began_ns)
                 size = MAX_PAGE_RECORDS
+                if self.on_progress and page.has_more:
+                    self.on_progress(account, page.cursor.next_sequence)
             elif resumed := self._repair(state, page):
                 cursors.advance(state, cursor, resumed)
                 continue
+            del page  # many accounts can be waiting here
             yield
 
-    def _next_page(self, state: Followed, cursor: Cursor | None, size: int) -> CursorPage | Cursor:
+    def _bookable_state(self, account: AccountId) -> Followed | None:
+        return self.projection.followed(account)
+
+    def _extended(self, state: Followed, page: _Page, count: int) -> _Page:
+        """Appends up to `count` further pages. A restore is left to the next step."""
+        for _ in range(count):
+            more = page.has_more and self._next_page(state, page.cursor, MAX_PAGE_RECORDS)
+            if not isinstance(more, _Page):
+                break
+            page = _Page(page.records + more.records, more.cursor, more.has_more)
+        return page
+
+    def _next_page(self, state: Followed, cursor: Cursor | None, size: int) -> _Page | Cursor:
         """Returns the next page or, if entries may be lost, the end of the surviving log."""
         if cursor is None and state.resume_ns:
             return self._end_of_original_log()
         is_by_time = cursor is not None and cursor.next_sequence == 1
+        wanted = HistoryFilter(since_ns=state.resume_ns if is_by_time else 0)
+        connection = self.client._connection  # noqa: SLF001 - `history.since` decodes every record
+        key, deadline_s = connection.read_context(self.signer, self.deadline_s)
+        query = ChangeQuery(
+            (state.account,), wanted, with_conts=True, key=key, page_size=size, is_raw=True
+        )
+        start = parse_cursor(cursor, connection.ledger_id)
         try:
-            page = self.client.history.since(
-                state.account,
-                cursor,
-                wanted=HistoryFilter(since_ns=state.resume_ns if is_by_time else 0),
-                page_size=size,
-                with_conts=True,
-                signer=self.signer,
-                deadline_s=self.deadline_s,
-            )
+            page = run(connection.changes.page(query, start, deadline_s))
         except LedgerRestored as restored:
             return Cursor(restored.cursor)
+        page.require_readable()
         if is_by_time and cursor and cursor.epoch != page.cursor.epoch:
             return self._end_of_original_log()
-        return page
+        return _Page([*page.raw, *(each for _, each in page.entries)], page.cursor, page.has_more)
 
     def _end_of_original_log(self) -> Cursor:
         """Returns the cursor after the records that no restore has ever discarded."""
@@ -175,6 +219,12 @@ class Sync:
                 advice="Pass a key of its owner, or an AUDIT key, with --key.",
             )
         return [each for each in rows if each is not None]
+
+
+def _next_page_count(count: int, spent_ns: int) -> int:
+    """Returns how many pages fit in a step, given the time that `count` pages took."""
+    fitting = count * BOOKING_STEP_MS * 10**6 // max(1, spent_ns)
+    return max(1, min(fitting, 2 * count, MAX_BOOKED_PAGES))
 
 
 def _columns(row: AccountRow) -> Columns:

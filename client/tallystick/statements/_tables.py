@@ -31,7 +31,7 @@ class Tables:
         self.db = db
         _, _, *zone = db.execute("SELECT * FROM meta").fetchone()
         self.zone = parse_zone(zone[0]) if zone else None
-        self._numbers: dict[object, int] = {}
+        self._numbers: dict[object, object] = {}
         self._values: dict[object, object] = {None: None}
         self.key = self.encode(account)
         row = db.execute("SELECT * FROM account WHERE account = ?", (account,)).fetchone() or ()
@@ -49,12 +49,13 @@ class Tables:
         if self.zone is None or isinstance(value, int):
             return value
         if value not in self._numbers:
-            if add:
-                self.db.execute("INSERT OR IGNORE INTO id (value) VALUES (?)", (value,))
             found = self.db.execute("SELECT number FROM id WHERE value = ?", (value,)).fetchone()
-            if found is None:
+            if found is None and not add:
                 return _UNKNOWN
-            self._numbers[value] = found[0]
+            insert = "INSERT INTO id (value) VALUES (?)"
+            self._numbers[value] = (
+                found[0] if found else self.db.execute(insert, (value,)).lastrowid
+            )
         return self._numbers[value]
 
     def decode(self, stored: object) -> Any:  # noqa: ANN401 - as from `sqlite3`
@@ -69,7 +70,7 @@ class Tables:
 
 def not_kept(what: str, before_ns: int) -> ConfigurationError:
     return ConfigurationError(
-        f"This is a console's cache, which has only daily sums in place of the {what} before "
+        f"This is a slim cache, which has only daily sums in place of the {what} before "
         f"{format_instant(before_ns)} UTC.",
-        advice="Ask for the sums of whole days in the console's time zone, or use another file.",
+        advice="Ask for the sums of whole days in the cache's time zone, or use another file.",
     )

@@ -17,7 +17,7 @@ from tallystick.client import Client
 from tallystick.errors import ConnectionFailed, NoLeader, Overloaded
 from tallystick.keys.keyfile import Signer
 from tallystick.limits import FOLLOW_INTERVAL_MS
-from tallystick.statements._sync_steps import Sync
+from tallystick.statements._slim import sync_of
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.text_files import locked
 from tallystick_ledger.ids import AccountId
@@ -52,7 +52,7 @@ def catch_up(
         InvalidArgument: An account does not exist, or the key cannot read it.
         TallystickError: A read failed. Entries already applied are kept.
     """
-    for _ in Sync(client, projection, signer).catch_up(accounts):
+    for _ in sync_of(client, projection, signer).catch_up(accounts):
         pass
 
 
@@ -71,12 +71,7 @@ def compare(
     Raises:
         TallystickError: See `catch_up`.
     """
-    steps = Sync(client, projection, signer).compare(accounts)
-    try:
-        while True:
-            next(steps)
-    except StopIteration as end:
-        return Compared(*end.value)
+    return Compared(*sync_of(client, projection, signer).finish_comparison(accounts))
 
 
 def follow(

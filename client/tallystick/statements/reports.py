@@ -167,13 +167,16 @@ def sums(
     with projection.snapshot() as db:
         for state in _tracked_accounts(projection, selection):
             tables = Tables(db, state.account)
+            order = "min(sequence)"
+            if tables.zone and "counterparty" in keys:  # one record's payers, as in a full file
+                order += ", (SELECT value FROM id WHERE number = counterparty)"
             for day, *period in _periods(tables, selection, zone if Dimension.DAY in by else None):
                 sources = _source_clauses(tables, selection, by, period)
                 while some := [*islice(sources, _SOURCES_PER_QUERY)]:
                     union = " UNION ALL ".join(f"SELECT {stored} {each}" for each, _ in some)
                     for row in db.execute(
                         f"SELECT {columns} FROM ({union}) GROUP BY {grouping} "  # noqa: S608
-                        "ORDER BY min(sequence)",
+                        f"ORDER BY {order}",
                         [value for _, values in some for value in values],
                     ):
                         group = Group._make((state.unit, day, *map(tables.decode, row[:5]), row[5]))

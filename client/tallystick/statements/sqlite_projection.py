@@ -9,7 +9,7 @@ A statement reads only the last daily balance before its period, and the posting
 
 Amounts (u128) and signed quantities do not fit SQLite's integers, so they are stored as 16
 big-endian bytes and summed in Python. Times and sequence numbers above 2^63 (the year 2262) are
-rejected. A file with schema 4 is migrated, and any other old one is rebuilt. The console's
+rejected. A file with schema 4 is migrated, and any other old one is rebuilt. A slim
 file has schema 9 (`_slim`): reading what it has deleted raises `ConfigurationError`.
 
 The file is in WAL mode, so readers and the writer never wait for each other.
@@ -17,7 +17,7 @@ The file is in WAL mode, so readers and the writer never wait for each other.
 
 import sqlite3
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from datetime import timedelta
@@ -26,7 +26,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from tallystick.errors import ConfigurationError, TallystickError
-from tallystick.reading.history import HistoryRecord
+from tallystick.reading.history import AnyRecord, HistoryRecord
 from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements import _sums
 from tallystick.statements._booking import Batch
@@ -346,37 +346,56 @@ class Projection:
             UnknownMovement: An entry is not supported.
             ProjectionDamaged: A balance would be out of range.
         """
+        self._book(account, entries, next_sequence)
+
+    def _book(self, account: AccountId, entries: Iterable[AnyRecord], next_sequence: int) -> None:
         self._db.execute(_BOOKING_CACHE)
         with self._transaction():
             state = self._require(account)
-            resume_ns, batch = state.resume_ns, Batch(self._db, account)
-            balances, days = list(astuple(state.columns)), {}
+            resume_ns, new = int(state.resume_ns), []
             for entry in entries:
-                if entry.timestamp_ns < resume_ns:
-                    continue
-                resume_ns = TimestampNs(_integer(entry.timestamp_ns) + 1)
-                _integer(entry.sequence)
-                for side, pending, posted, amount in batch.add(entry):
-                    at = 0 if side is Side.DEBIT else 2
-                    balances[at] += pending * amount
-                    balances[at + 1] += posted * amount
-                    days[entry.timestamp_ns // DAY_NS] = tuple(balances)
-            batch.write()
-            columns = Columns(*balances)
-            self._db.executemany(
-                "INSERT OR REPLACE INTO day VALUES (?, ?, ?)",
-                [(account, day, _pack_columns(Columns(*closing))) for day, closing in days.items()],
-            )
+                if entry.timestamp_ns >= resume_ns:
+                    resume_ns = entry.timestamp_ns + 1
+                    new.append(entry)
+            if new:
+                _integer(max(resume_ns - 1, *(each.sequence for each in new)))
+                self._apply(state, new)
             self._db.execute(
-                "UPDATE account SET resume_ns = ?, next_sequence = ?, columns = ? "
-                "WHERE account = ?",
-                (
-                    resume_ns,
-                    max(next_sequence, state.next_sequence),
-                    _pack_columns(columns),
-                    account,
-                ),
+                "UPDATE account SET next_sequence = max(next_sequence, ?) WHERE account = ?",
+                (next_sequence, account),
             )
+
+    def _apply(self, state: Followed, entries: Sequence[AnyRecord]) -> None:
+        """Books one or more new entries."""
+        changes = self._write_entries(state, entries, postings_from_ns=0)
+        days = {at_ns // DAY_NS: balances for at_ns, balances in changes.items()}
+        self._db.executemany(
+            "INSERT OR REPLACE INTO day VALUES (?, ?, ?)",
+            [(state.account, day, _pack_columns(Columns(*last))) for day, last in days.items()],
+        )
+
+    def _write_entries(
+        self, state: Followed, entries: Sequence[AnyRecord], postings_from_ns: int
+    ) -> dict[int, tuple[int, ...]]:
+        """Writes the entries' rows and the account's new state. Returns the balances after each
+        entry that has postings, by its time.
+        """
+        batch, debit = Batch(self._db, state.account), Side.DEBIT
+        balances = list(astuple(state.columns))
+        changes: dict[int, tuple[int, ...]] = {}
+        for entry in entries:
+            at_ns = entry.timestamp_ns
+            for side, pending, posted in batch.add(entry, needs_postings=at_ns >= postings_from_ns):
+                at = 0 if side is debit else 2
+                balances[at] += pending
+                balances[at + 1] += posted
+                changes[at_ns] = tuple(balances)
+        batch.write()
+        self._db.execute(
+            "UPDATE account SET resume_ns = ?, columns = ? WHERE account = ?",
+            (entries[-1].timestamp_ns + 1, _pack_columns(Columns(*balances)), state.account),
+        )
+        return changes
 
     def note_check(self, account: AccountId, log_time_ns: int, *, agrees: bool) -> None:
         """Stores the result of comparing an account's balances with the ledger's."""

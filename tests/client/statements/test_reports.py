@@ -85,14 +85,13 @@ def posted(flows, causes, side):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_fast_paths_agree_with_the_general_path(seed, monkeypatch):
+def test_the_fast_path_agrees_with_the_general_path(seed, monkeypatch):
     def rows():
         with project(random_ledger(seed, BLOCKS)) as random, booked(november_calls(40)) as calls:
             return random.rows(), calls.rows()
 
     fast = rows()
-    monkeypatch.setattr(Batch, "_reserve_fast_path", lambda *_: None)
-    monkeypatch.setattr(Batch, "_capture_fast_path", lambda *_: None)
+    monkeypatch.setattr(Batch, "_call_fast_path", lambda *_: None)
     assert rows() == fast
 
 

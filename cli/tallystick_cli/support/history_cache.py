@@ -1,0 +1,141 @@
+"""Chooses, opens and updates the local caches of account history."""
+
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from enum import Enum
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tallystick.errors import ArchiveUnavailable
+from tallystick.limits import LOCAL_LOG_NS
+from tallystick.statements._recent import RecentProjection
+from tallystick.statements._slim import Retention, SlimProjection, sync_of
+from tallystick.statements.projection_sync import Compared
+from tallystick.statements.sqlite_projection import DAY_NS, Projection
+from tallystick.texts.text_files import locked
+from tallystick_cli.support.progress import progress
+from tallystick_cli.support.report_period import FILE_NAME, SLIM_FILE_NAME
+from tallystick_cli.support.session import Session
+from tallystick_ledger.ids import AccountId
+
+
+class Cache(Enum):
+    """A cache beside the profile, by its file name. Only the full cache has postings."""
+
+    FULL = FILE_NAME
+    SLIM = SLIM_FILE_NAME
+
+    def path(self, opened: Session) -> Path:
+        return opened.directory / self.value
+
+    def open(self, opened: Session) -> Projection:
+        ledger_id, genesis = opened.client.ledger_id, opened.client.genesis
+        if self is Cache.FULL:
+            return Projection(self.path(opened), ledger_id)
+        # The zone is fixed, because a change would sum all charges again.
+        retention = Retention(None, "UTC", genesis.hold_retention_ns if genesis else None)
+        return SlimProjection(self.path(opened), ledger_id, retention)
+
+
+def caches_for_bills(opened: Session, accounts: list[AccountId]) -> list[Cache]:
+    """Returns the cache for a report that needs no postings, and then any alternative.
+
+    That is the full cache if it tracks all accounts, unless the slim one is further ahead.
+    """
+    full, slim = (_resume_times(opened, accounts, each) for each in (Cache.FULL, Cache.SLIM))
+    if len(full) == len(accounts) and sum(full) >= sum(slim):
+        return [Cache.FULL, Cache.SLIM] if slim else [Cache.FULL]
+    return [Cache.SLIM, Cache.FULL] if full else [Cache.SLIM]
+
+
+def _resume_times(opened: Session, accounts: list[AccountId], cache: Cache) -> list[int]:
+    """Returns how far a cache has read each of the accounts that it tracks."""
+    if not cache.path(opened).exists():
+        return []
+    with open_projection(opened, accounts, cache, rebuild=False) as kept:
+        return [state.resume_ns for state in map(kept.followed, accounts) if state]
+
+
+@contextmanager
+def open_projection(
+    opened: Session, accounts: list[AccountId], cache: Cache = Cache.FULL, *, rebuild: bool
+) -> Iterator[Projection]:
+    """Opens and locks a cache. If `rebuild` is true, first clears the data of `accounts`.
+
+    Commands share the lock. A rebuild takes it exclusively, so that other commands never see a
+    partly rebuilt cache.
+    """
+    with locked(cache.path(opened), is_shared=not rebuild), cache.open(opened) as made:
+        if rebuild:
+            for account in accounts:
+                made.forget(account)
+        yield made
+
+
+@contextmanager
+def current_projection(
+    opened: Session,
+    accounts: list[AccountId],
+    from_ns: int,
+    caches: Sequence[Cache] = (Cache.FULL,),
+    *,
+    rebuild: bool,
+) -> Iterator[tuple[Projection, Compared]]:
+    """Yields an updated cache and its comparison with the ledger, for a report from `from_ns` on.
+
+    If the update needs an unreachable archive, the next of `caches` is tried, and finally a
+    temporary cache of the recent log. A rebuild uses only the first.
+
+    Raises:
+        ArchiveUnavailable: The report itself needs the archive.
+    """
+    for cache in caches[:1] if rebuild else caches:
+        with open_projection(opened, accounts, cache, rebuild=rebuild) as kept:
+            try:
+                compared = _update(opened, kept, accounts)
+            except ArchiveUnavailable as error:
+                unavailable = error
+                continue
+            yield kept, compared
+            return
+    now_ns = opened.client.now_ns()
+    since_ns, report_ns = now_ns - LOCAL_LOG_NS, min(from_ns, now_ns)
+    if from_ns < since_ns + DAY_NS:
+        raise unavailable
+    with (
+        TemporaryDirectory() as directory,
+        RecentProjection(Path(directory) / FILE_NAME, opened.client, since_ns, report_ns) as recent,
+    ):
+        if not recent.load(accounts):
+            raise unavailable
+        logging.getLogger("tallystick").warning(
+            "The ledger's archive is unreachable. The opening balances are derived from the "
+            "present ones, so the comparison with the ledger cannot reveal a missing record."
+        )
+        yield recent, _update(opened, recent, accounts)
+
+
+def _update(opened: Session, kept: Projection, accounts: list[AccountId]) -> Compared:
+    with ExitStack() as stack:
+        sync = replace(sync_of(opened.client, kept), on_progress=_ProgressBar(opened, stack).show)
+        return Compared(*sync.finish_comparison(accounts))
+
+
+class _ProgressBar:
+    """Shows how much of the log has been read for the current account, and the time left."""
+
+    def __init__(self, opened: Session, stack: ExitStack) -> None:
+        self._opened, self._stack = opened, stack
+        self._account: AccountId | None = None
+        self._first = self._end = 0
+
+    def show(self, account: AccountId, next_sequence: int) -> None:
+        if account != self._account or not self._first <= next_sequence < self._end:
+            self._stack.close()
+            self._account, self._first = account, next_sequence
+            self._end = self._opened.client.history.cursor().next_sequence
+            label = f"reading {self._opened.book.account_name(account)}"
+            self._update = self._stack.enter_context(progress(label))
+        self._update(next_sequence - self._first, self._end - self._first)
