@@ -1,12 +1,27 @@
-"""Measures the processor time of booking and of reports, on a month of synthetic charges.
+"""Measures the processor time of booking and of reports.
 
-python -m tests.client.statements.benchmark FILE CHARGES
+    python -m tests.client.statements.benchmark FILE CHARGES
 
-There are 10,000 customers with one API key each, and 8 models, all in random order. The first
-customer makes 30 % of the calls. A file that exists is only queried.
+books a month of synthetic charges. There are 10,000 customers with one API key each, and 8 models,
+all in random order. The first customer makes 30 % of the calls. A file that exists is only queried.
+
+    python -m tests.client.statements.benchmark DIRECTORY CHARGES --first-bill VENV [VENV ...]
+
+makes real calls of the `metered` profile on one node, unless the directory exists. Each virtual
+environment then fills the caches of `bill` and of the console, from a node that has just started.
+With `--callers 1`, each block has one record.
+
+    python -m tests.client.statements.benchmark DIRECTORY --follow MINUTES
+
+runs `follow --slim` beside that profile at full speed.
 """
 
+import argparse
+import asyncio
+import json
+import os
 import resource
+import subprocess
 import sys
 import time
 from dataclasses import replace
@@ -14,12 +29,23 @@ from datetime import UTC
 from pathlib import Path
 from random import Random
 
+import psutil
 from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls, an_id
+from tests.cluster.measure_sustained import market
 
+from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension, Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import month_of, parse_zone
+from tallystick_cli.support.report_period import SLIM_FILE_NAME
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.manage import process_of, start_all, stop_nodes
+from tallystick_loadtests.drivers.metered import MeteredDriver
+from tallystick_loadtests.profiles import CONSUMERS
+from tallystick_loadtests.resource_usage import cpu_seconds
+from tallystick_loadtests.send_schedule import Pacer
+from tallystick_loadtests.setup import cluster_target
 
 CUSTOMERS = [an_id(number) for number in range(10_000)]
 MODELS = [an_id(20_000 + number) for number in range(8)]
@@ -28,6 +54,23 @@ TAGS = {each: each[::-1] for each in CUSTOMERS}
 AMOUNT = 300_000
 PAGE_CHARGES = 500
 LARGE_SHARE = 0.3
+KEY = "./provider.key"
+BILL = "tallystick", "bill", "--json", "-k", KEY
+# The console's own reader, without its web server.
+CONSOLE = f"""
+from pathlib import Path
+from tallystick import Client
+from tallystick_console.reports.projection_sync import ProjectionSync
+from tallystick_ledger.state_rows import AccountRow
+with Client.from_profile(".", key="{KEY}") as client:
+    signers = {{row.account: client.signer for row in client.rows(AccountRow, client.principal)}}
+    reader = ProjectionSync(client, Path(), lambda: signers, None)
+    reader.sync_all_accounts()
+    while reader._backlog:
+        reader.read_backlog_page()
+    reader.sync_all_accounts()
+    print(reader.agreement(signers))
+"""
 
 
 def pages(account, count, tags=TAGS, models=MODELS, used=None, *, turn=0, turns=1, zone=UTC):
@@ -90,15 +133,129 @@ def query(projection, account):
         print(f"{name}: {time.process_time() - began:.3f} s")
 
 
-def main(path, count):
+def measure_synthetic(path, count):
     is_new = not Path(path).exists()
     with Projection(path, LEDGER) as projection:
         if is_new:
-            book(projection, SHOP, int(count))
+            book(projection, SHOP, count)
         query(projection, SHOP)
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
     print(f"{peak_mb} MB of memory, {Path(path).stat().st_size >> 20} MB on disk")
 
 
+def provider_driver(layout, population, callers):
+    """Returns the provider's program, and saves its key for the commands."""
+    signer = population.parties[-1].signer
+    write_key_file(
+        layout.directory / KEY, new_key_file(signer.key.seed, "provider", signer.principal)
+    )
+    return MeteredDriver(cluster_target(layout), population, callers)
+
+
+def run_program(layout, venv, program, *arguments):
+    """Returns a program's output, its processor time, and its peak memory in MB."""
+    command = [Path(venv).absolute() / "bin" / program, *arguments]
+    with subprocess.Popen(command, cwd=layout.directory, stdout=subprocess.PIPE) as process:
+        output = process.stdout.read()
+        _, status, usage = os.wait4(process.pid, 0)
+    assert status == 0, output
+    return output, usage.ru_utime + usage.ru_stime, usage.ru_maxrss >> 10
+
+
+def measure_first_run(layout, count, venv, command):
+    """Prints the cost of filling a cache, less that of a second run, and returns the output."""
+    for each in layout.directory.glob("*.sqlite*"):
+        each.unlink()
+    start_all(layout, 600)
+    try:
+        node = process_of(layout, 1)
+        before_s = cpu_seconds(node)
+        output, first_s, peak_mb = run_program(layout, venv, *command)
+        between_s = cpu_seconds(node)
+        _, second_s, _ = run_program(layout, venv, *command)
+        node_s = (between_s - before_s) - (cpu_seconds(node) - between_s)
+    finally:
+        stop_nodes(layout)
+    size = sum(each.stat().st_size for each in layout.directory.glob("*.sqlite"))
+    print(
+        f"{'bill' if command == BILL else 'console'} of {venv}: for each call, client "
+        f"{(first_s - second_s) / count * 1e6:.0f} µs, node {node_s / count * 1e6:.0f} µs, "
+        f"{size // count} bytes; {peak_mb} MB of memory; second run {second_s:.1f} s",
+        flush=True,
+    )
+    return output
+
+
+def measure_first_bills(directory, count, callers, venvs):
+    if not directory.exists():
+        with market(directory, CONSUMERS, nodes=1) as (layout, population):
+            driver = provider_driver(layout, population, callers)
+            asyncio.run(driver.run(Pacer(seconds=86_400, limit=count)))
+    layout = ClusterLayout.open(directory)
+    (bill,) = {measure_first_run(layout, count, each, BILL) for each in venvs}
+    assert sum(each["charges"] for each in json.loads(bill)["bills"]) == count
+    for each in venvs:
+        assert measure_first_run(layout, count, each, ("python", "-c", CONSOLE)) == b"agrees\n"
+
+
+async def report_backlog(driver, seconds, cache, account):
+    """Makes calls, and waits until the cache has them all."""
+    pacer, most = Pacer(seconds=seconds), 0
+    load = asyncio.create_task(driver.run(pacer))
+    while True:
+        await asyncio.sleep(1)
+        booked = sum(each.charges for each in reports.sums(cache, Selection([account])).values())
+        behind = driver.outcome.ok_records - booked
+        most = max(most, behind)
+        if load.done() and behind <= 0:
+            break
+    await load  # raises unless the provider's balance has grown by `driver.earned`
+    print(f"{booked:,} calls, {booked / seconds:,.0f} a second; at most {most:,} were not booked")
+    print(f"The cache was complete {pacer.elapsed_s - seconds:.0f} s after the last call")
+
+
+def measure_follow(directory, minutes, callers):
+    with market(directory, CONSUMERS, nodes=1) as (layout, population):
+        driver = provider_driver(layout, population, callers)
+        account = population.parties[-1].account_ids[0]
+        command = [
+            f"{sys.prefix}/bin/tallystick",
+            "follow",
+            "--slim",
+            "-a",
+            account.hex(),
+            "-k",
+            KEY,
+        ]
+        with psutil.Popen(command, cwd=directory) as follower:
+            try:
+                with Projection(directory / SLIM_FILE_NAME, layout.ledger_id) as cache:
+                    asyncio.run(report_backlog(driver, minutes * 60, cache, account))
+                spent_us = cpu_seconds(follower) / driver.outcome.ok_records * 1e6
+                print(f"follow: {spent_us:.0f} µs a call, {follower.memory_info().rss >> 20} MB")
+                bill, spent_s, _ = run_program(layout, sys.prefix, *BILL)
+            finally:
+                follower.terminate()
+    total = sum(int(each["total"]) for each in json.loads(bill)["bills"])
+    print(f"bill: {total:,} in {spent_s:.1f} s; the balance has grown by {driver.earned:,}")
+    assert total == driver.earned
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("path", type=lambda text: Path(text).absolute())
+    parser.add_argument("charges", type=int, nargs="?", default=100_000)
+    parser.add_argument("--first-bill", nargs="+", metavar="VENV")
+    parser.add_argument("--follow", type=float, metavar="MINUTES")
+    parser.add_argument("--callers", type=int, default=256)
+    options = parser.parse_args()
+    if options.follow:
+        measure_follow(options.path, options.follow, options.callers)
+    elif options.first_bill:
+        measure_first_bills(options.path, options.charges, options.callers, options.first_bill)
+    else:
+        measure_synthetic(options.path, options.charges)
+
+
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main()
