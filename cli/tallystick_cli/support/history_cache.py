@@ -1,5 +1,6 @@
 """Chooses, opens and updates the local caches of account history."""
 
+import gc
 import logging
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -118,8 +119,14 @@ def current_projection(
 
 
 def _update(opened: Session, kept: Projection, accounts: list[AccountId]) -> Compared:
+    def on_progress(account: AccountId, next_sequence: int) -> None:
+        bar.show(account, next_sequence)
+        if not gc.isenabled():  # or a reference cycle would keep every page in memory
+            gc.collect()
+
     with ExitStack() as stack:
-        sync = replace(sync_of(opened.client, kept), on_progress=_ProgressBar(opened, stack).show)
+        bar = _ProgressBar(opened, stack)
+        sync = replace(sync_of(opened.client, kept), on_progress=on_progress)
         return Compared(*sync.finish_comparison(accounts))
 
 
