@@ -5,12 +5,16 @@ account paid for under `out`. The ledger does not record the cost of individual 
 """
 
 import threading
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
 
 import typer
 
+from tallystick.reading.posting import Side
 from tallystick.statements.projection_sync import Compared, follow
+from tallystick.statements.reports import Dimension, Selection, sums
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
 from tallystick_cli.support.history_cache import (
     Cache,
@@ -77,7 +81,8 @@ def statement(
             ]
             names = Names.of(opened)
             names.more = names_of_grants(opened, kept, accounts, period)
-        options.print(_build_report(opened, made, compared, period, names, details=details))
+            report = _build_report(opened, kept, made, compared, period, names, details=details)
+        options.print(report)
         if not _is_right(made, compared):
             raise CommandFailed(
                 "The statement does not reconcile with the ledger.",
@@ -116,6 +121,7 @@ def _is_right(made: list[Statement], compared: Compared) -> bool:
 
 def _build_report(
     opened: Session,
+    kept: Projection,
     made: list[Statement],
     compared: Compared,
     period: Period,
@@ -136,11 +142,14 @@ def _build_report(
         data,
         f"{len(made)} account{'' if len(made) == 1 else 's'}, {count} movements, {state}: "
         f"they {word} to the last unit.",
-        tables=[_statement_table(names, each, texts, period, details=details) for each in made],
+        tables=[
+            _statement_table(kept, names, each, texts, period, details=details) for each in made
+        ],
     )
 
 
 def _statement_table(
+    kept: Projection,
     names: Names,
     made: Statement,
     texts: Mapping[bytes, str],
@@ -152,7 +161,8 @@ def _statement_table(
 
     Piped rows each include the account and the unit.
     """
-    sheet = StatementFormatter(made, names, texts, period.zone)
+    labels = _with_providers(kept, names, made, texts) if details else texts
+    sheet = StatementFormatter(made, names, labels, period.zone)
     keys = [
         by
         for by in BREAKDOWNS
@@ -165,6 +175,31 @@ def _statement_table(
         note=sheet.end,
         piped=_statement_rows(names, made, texts, keys, with_usage=details),
     )
+
+
+def _with_providers(
+    kept: Projection, names: Names, made: Statement, texts: Mapping[bytes, str]
+) -> dict[bytes, str]:
+    """Adds the provider to each model that the account bought from several. A name keeps the ID
+    that `texts` has appended only if two lines would otherwise look the same.
+    """
+    labels = {name: text.removesuffix(f" {name.hex()}") for name, text in texts.items()}
+    bought = Selection([made.account], made.from_ns, made.to_ns, Side.DEBIT)
+    providers, by_text = defaultdict[bytes, list[str]](list), defaultdict[str, set[bytes]](set)
+    for group in sums(kept, bought, Dimension.MODEL, Dimension.PROVIDER):
+        if group.model in labels and group.provider:
+            providers[group.model].append(names.account(AccountId(group.provider)))
+            by_text[labels[group.model]].add(group.provider)
+    for model, own in providers.items():
+        if len(by_text[labels[model]]) > 1:
+            labels[model] += f" from {', '.join(own)}"
+    meters = {bytes.fromhex(model): set[bytes]() for model in made.flows["model"]}
+    for model, meter in made.usage:
+        meters.setdefault(model, set()).add(meter)
+    for listed in (meters.keys() - {b""}, *meters.values()):
+        counts = Counter(labels[each] for each in listed)
+        labels |= {x: f"{labels[x]} {x.hex()}" for x in listed if counts[labels[x]] > 1}
+    return labels
 
 
 def _referenced_names(made: list[Statement]) -> set[bytes]:

@@ -4,12 +4,20 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from tests.client.statements.calls import LEDGER, OWNER, UNIT, Calls, an_id
+
 from tallystick.reading.posting import Authority, Posting, Side
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
 from tallystick.texts.address_book import AccountEntry, AddressBook
-from tallystick_cli.commands.statement import BREAKDOWNS, _referenced_names, _statement_rows
+from tallystick_cli.commands.statement import (
+    BREAKDOWNS,
+    _referenced_names,
+    _statement_rows,
+    _statement_table,
+)
 from tallystick_cli.support.record_descriptions import Names
-from tallystick_cli.support.report_period import resolve_name_ids
+from tallystick_cli.support.report_period import parse_period, resolve_name_ids
 from tallystick_ledger.ids import (
     AccountId,
     NameId,
@@ -106,3 +114,20 @@ def test_duplicate_names_are_disambiguated_by_id() -> None:
     }
     assert resolve_name_ids(opened, [b""]) == {}
     assert len(opened.client.asked) == 1
+
+
+def test_a_model_from_two_providers_is_listed_with_each_provider() -> None:
+    opened, calls, texts = session(), Calls(), {}
+    for number, (provider, text) in enumerate([("east", "m"), ("west", "m"), ("north", "other")]):
+        calls.account, model, meter = (an_id(10 * number + each) for each in range(3))
+        opened.book.accounts[provider] = AccountEntry(calls.account)
+        calls.charge(10 + 10 * number, ACCOUNT, 1 + number, model, used={meter: 7})
+        texts |= {model: f"{text} {model.hex()}", meter: f"input {meter.hex()}"}
+    with Projection(":memory:", LEDGER) as kept:
+        kept.add(ACCOUNT, OWNER, UNIT)
+        kept.book(ACCOUNT, calls.entries, 0)
+        statement, period = kept.statement(ACCOUNT, 0, 99), parse_period("", "", "UTC")
+        table = _statement_table(kept, Names.of(opened), statement, texts, period, details=True)
+    paid = {row[0].strip(): row[3] for row in table.rows}
+    expected = {"m from east": "1", "m from west": "2", "other": "3", "input of m from west": "7"}
+    assert paid.items() >= expected.items()
