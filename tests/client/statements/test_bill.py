@@ -62,6 +62,22 @@ def test_bill_totals_charges_discounts_and_refunds_per_customer(run: Run, tmp_pa
     assert run("bill", "nobody", "-k", "bob").exit_code == 2
     assert run("bill", "--month", "May", "-k", "bob").exit_code == 2
 
+    def bills_and_invoice():
+        own = "--zone", "Asia/Kathmandu", "-k", "bob"
+        export = "export", "--format", "invoice", "--principal", "bob", "--overwrite"
+        assert run(*export, "--out", "out", *own).exit_code == 0
+        bills = [run("bill", *each, *own, "--json").json for each in ([], ["--by-key"])]
+        return bills, (tmp_path / "out/invoice.csv").read_text()
+
+    slim = bills_and_invoice()
+    (slim_file,) = tmp_path.glob("*.sqlite")
+    assert slim_file.name == "tallystick-bills.sqlite"
+    assert run("statement", "--principal", "bob", "-k", "bob").exit_code == 0
+    slim_file.unlink()
+    assert bills_and_invoice() == slim
+    assert not slim_file.exists()
+    assert run("statement", "--principal", "bob", "-k", "bob").exit_code == 0
+
 
 @pytest.mark.thorough
 @pytest.mark.usefixtures("cluster", "at_once")
