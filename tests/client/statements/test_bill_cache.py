@@ -108,6 +108,20 @@ def test_a_restore_removes_only_the_lost_grants():
         assert kept.given(SHOP) == {grants[0]}
 
 
+@pytest.mark.parametrize("lost", [1, 2])
+def test_a_grant_keeps_its_payer_only_if_their_hold_survives_a_restore(lost):
+    calls, grant = sales(2), an_id(50)
+    calls.charge(START_NS + DAY_NS, ACME, 5, SMALL)
+    *earlier, reserve, capture = calls.entries
+    own = Effect(Cause.PIN, 0, ACME, SHOP, 5, reserve.made)
+    reserve = replace(reserve, effects=(replace(own, debit_account=grant, grant=grant), own))
+    entries = [*earlier, reserve, capture]
+    with slim() as kept:
+        catch_up(Node(entries), kept, [SHOP])
+        catch_up(Node(entries[:-lost], [(entries[-lost - 1].sequence, 2**62)]), kept, [SHOP])
+        assert kept.sponsored(SHOP) == ({grant: ACME} if lost == 1 else {})
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", [7, 20])
 def test_random_ledgers_have_the_same_bills_before_and_after_a_restore(seed):
