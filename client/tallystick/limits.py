@@ -162,7 +162,8 @@ FOLLOW_INTERVAL_MS: Final = 1_000
 # A cache books several pages in one transaction, which writes each index page and sum only once.
 # A page takes about 1 MB of memory, and other writers wait for the transaction.
 MAX_BOOKED_PAGES: Final = 16
-BOOKING_STEP_MS: Final = 500
+BOOKING_STEP_MS: Final = 300  # of processor time
+READING_STEP_MS: Final = 2_000  # so that a slow link also stores its progress often
 # Nodes keep at least 97 days of log, so a read of this period never needs their archive.
 LOCAL_LOG_NS: Final = 96 * 86_400 * 1_000_000_000
 # The maximum page size for a node's audit log.

@@ -94,6 +94,8 @@ def bill(
                     "The local history cache does not match the ledger.",
                     advice="Rebuild it with --rebuild.",
                 )
+            if compared.log_time_ns < period.to_ns <= time.time_ns():
+                typer.echo(f"Not final: the ledger has no record after {month} yet.", err=True)
             with kept.snapshot():
                 if by_key or key_names:
                     other = "" if customer == own_name else customer

@@ -2,15 +2,19 @@
 
 import gc
 import logging
+import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from enum import Enum
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import typer
+
 from tallystick.errors import ArchiveUnavailable
 from tallystick.limits import LOCAL_LOG_NS
+from tallystick.statements import reports
 from tallystick.statements._recent import RecentProjection
 from tallystick.statements._slim import Retention, SlimProjection, sync_of
 from tallystick.statements.projection_sync import Compared
@@ -20,6 +24,7 @@ from tallystick_cli.support.progress import progress
 from tallystick_cli.support.report_period import FILE_NAME, SLIM_FILE_NAME
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import AccountId
+from tallystick_ledger.state_rows import AccountFlags
 
 
 class Cache(Enum):
@@ -43,20 +48,30 @@ class Cache(Enum):
 def caches_for_bills(opened: Session, accounts: list[AccountId]) -> list[Cache]:
     """Returns the cache for a report that needs no postings, and then any alternative.
 
-    That is the full cache if it tracks all accounts, unless the slim one is further ahead.
+    That is the full cache if it tracks all accounts, unless the slim one is further ahead. Grants'
+    accounts do not count, because they come and go.
     """
-    full, slim = (_resume_times(opened, accounts, each) for each in (Cache.FULL, Cache.SLIM))
-    if len(full) == len(accounts) and sum(full) >= sum(slim):
+    full, slim = (_resume_times(each.path(opened), accounts) for each in (Cache.FULL, Cache.SLIM))
+    if not full:
+        return [Cache.SLIM]
+    rows = opened.client.accounts.get_many(accounts)
+    own = [row.account for row in rows if row and not row.flags & AccountFlags.GRANT] or accounts
+    if all(each in full for each in own) and sum(full[x] - slim.get(x, 0) for x in own) >= 0:
         return [Cache.FULL, Cache.SLIM] if slim else [Cache.FULL]
-    return [Cache.SLIM, Cache.FULL] if full else [Cache.SLIM]
+    return [Cache.SLIM, Cache.FULL]
 
 
-def _resume_times(opened: Session, accounts: list[AccountId], cache: Cache) -> list[int]:
-    """Returns how far a cache has read each of the accounts that it tracks."""
-    if not cache.path(opened).exists():
-        return []
-    with open_projection(opened, accounts, cache, rebuild=False) as kept:
-        return [state.resume_ns for state in map(kept.followed, accounts) if state]
+def _resume_times(path: Path, accounts: list[AccountId]) -> dict[AccountId, int]:
+    """Returns how far a cache has read each of the accounts that it tracks, without locking or
+    upgrading it. A missing or unreadable file tracks none.
+    """
+    try:
+        # A read-only connection would leave the WAL's files behind.
+        with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=rw", uri=True)) as db:
+            times = dict(db.execute("SELECT account, resume_ns FROM account"))
+    except sqlite3.Error:
+        return {}
+    return {each: times[each] for each in accounts if each in times}
 
 
 @contextmanager
@@ -92,6 +107,9 @@ def current_projection(
     Raises:
         ArchiveUnavailable: The report itself needs the archive.
     """
+    for other in caches[1:] if rebuild else ():
+        note = f"Later bills may use {other.value}, which is not rebuilt. If in doubt, delete it."
+        typer.echo(note, err=True)
     for cache in caches[:1] if rebuild else caches:
         with open_projection(opened, accounts, cache, rebuild=rebuild) as kept:
             try:
@@ -127,7 +145,12 @@ def _update(opened: Session, kept: Projection, accounts: list[AccountId]) -> Com
     with ExitStack() as stack:
         bar = _ProgressBar(opened, stack)
         sync = replace(sync_of(opened.client, kept), on_progress=on_progress)
-        return Compared(*sync.finish_comparison(accounts))
+        log_time_ns, differing = sync.finish_comparison(accounts)
+    if isinstance(kept, SlimProjection):  # no statement can check its sums
+        differing = tuple(
+            x for x in accounts if x in differing or not reports.check(kept, x).agrees
+        )
+    return Compared(log_time_ns, differing)
 
 
 class _ProgressBar:

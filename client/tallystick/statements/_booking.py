@@ -1,8 +1,8 @@
 """Converts an account's history entries to the projection's rows, and writes them in batches.
 
 Nearly all entries of a busy account belong to a *call*: a priced hold without grants, and its only
-capture. The fast path books calls from their bytes. The ledger executed them, so they need no
-validation. All other entries are decoded, and take the general path.
+capture. The fast path books calls from their bytes. The ledger executed them, so it checks only
+their shape. All other entries are decoded, and take the general path.
 """
 
 import heapq
@@ -79,6 +79,7 @@ _DEBIT: Final = Side.DEBIT
 _CREDIT: Final = Side.CREDIT
 _Change = tuple[Side, int, int]  # with what is added to the pending and the posted balance
 _Call = tuple[Side, AccountId, bytes, bytes, bytes]  # with counterparty, payer, model and end user
+_Served = tuple[bytes, bytes, tuple[tuple[NameId, int], ...]]  # tier, region and quantities
 _Line = tuple[Side, EntryKind, bytes, bytes]  # with the counterparty and the model
 
 
@@ -131,6 +132,8 @@ class Batch:
         key, account = entry.made, self._account
         if entry.effects or not key or key in self._holds or account not in (payer, payee):
             return None
+        if len(entry.conts) < _TERMS.size:
+            return None
         side, other = (_DEBIT, payee) if payer == account else (_CREDIT, payer)
         model, end_user = _TERMS.unpack_from(entry.conts)
         self._new_calls[key] = side, other, payer, model, end_user
@@ -151,9 +154,11 @@ class Batch:
             return None
         if not (call := self._new_calls.get(key) or self._known_call(key)):
             return None
-        _, _, lines = _served_usage(entry.conts)
+        if source not in _SOURCES or not (usage := _served_usage(entry.conts)):
+            return None
+        _, _, lines = usage
         if needs_postings:
-            self._add_capture_postings(entry, effects, call)
+            self._add_capture_postings(entry, effects, call, usage)
         if needs_postings or not self._new_calls.pop(key, None):
             self._hold_for_update(key).counted = Counted(lines, is_over=True)
         amount, released = amounts
@@ -182,7 +187,9 @@ class Batch:
             return None
         return known.side, known.counterparty, hold.payer, known.model, hold.end_user
 
-    def _add_capture_postings(self, entry: AnyRecord, effects: bytes, call: _Call) -> None:
+    def _add_capture_postings(
+        self, entry: AnyRecord, effects: bytes, call: _Call, usage: _Served
+    ) -> None:
         _, source, key, occurred = _CAPTURE.unpack_from(entry.data)
         side, counterparty, _, model, _ = call
         account, at_ns = self._account, entry.timestamp_ns
@@ -195,7 +202,7 @@ class Batch:
                 _SOURCES[source], _or_empty(card), b"", model if posted else b"",
                 entry.envelope_id, entry.signer, NO_ID, 0,
             ))  # fmt: skip
-        tier, region, lines = _served_usage(entry.conts)
+        tier, region, lines = usage
         served = str(side), key, model, _or_empty(tier), _or_empty(region)
         self._rows["usage"] += [
             (account, at_ns, meter, entry.sequence, 0, *served, used.to_bytes(_AMOUNT_BYTES, "big"))
@@ -410,15 +417,18 @@ def _captured_and_released(effects: bytes, hold: bytes) -> tuple[int, int] | Non
     return int.from_bytes(captured, "little"), int.from_bytes(released, "little")
 
 
-def _served_usage(conts: bytes) -> tuple[bytes, bytes, tuple[tuple[NameId, int], ...]]:
-    """Returns the tier, the region and the meters' quantities in a capture's CONT records."""
+def _served_usage(conts: bytes) -> _Served | None:
+    """Returns the usage in a capture's CONT records, or None if it is malformed."""
     content = b""
     while conts:
         content += conts[_CONT_PAYLOAD]
         conts = conts[RECORD_BYTES:]
     tier, region, count = _USAGE.unpack_from(content)
-    lines = content[_USAGE.size : _USAGE.size + count * _USAGE_LINE.size]
-    return tier, region, tuple(_USAGE_LINE.iter_unpack(lines))
+    end = _USAGE.size + count * _USAGE_LINE.size
+    if end > len(content):
+        return None
+    lines = tuple(_USAGE_LINE.iter_unpack(content[_USAGE.size : end]))
+    return (tier, region, lines) if len(dict(lines)) == count else None
 
 
 def _posted_totals(postings: Sequence[Posting]) -> dict[_Line, Any]:

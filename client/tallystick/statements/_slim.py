@@ -19,8 +19,10 @@ of an account whose key was revoked therefore survive a restore.
 
 import logging
 import sqlite3
+from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from dataclasses import astuple, dataclass
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
@@ -28,7 +30,7 @@ from tallystick.client import Client
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.cursors import Cursor
-from tallystick.reading.history import AnyRecord, HistoryRecord
+from tallystick.reading.history import AnyRecord, HistoryFilter, HistoryRecord
 from tallystick.reading.posting import CHARGES
 from tallystick.statements import _sums
 from tallystick.statements._cursors import StoredCursors
@@ -167,6 +169,11 @@ class SlimProjection(Projection):
         db, zone = self._db, self._retention.zone
         if (old := self._stored_zone()) == zone:  # another thread was first
             return
+        if old is None and self._is_for_bills and self.accounts():
+            raise ConfigurationError(
+                f"{self.path} is a full cache, whose postings a slim one would delete.",
+                advice="Rename the file, or delete it.",
+            )
         if old is None:
             self._run(_CONVERT)
             if self._is_for_bills:
@@ -188,16 +195,26 @@ class SlimProjection(Projection):
             self._db.execute(statement, {"account": account, **values})
 
     def _apply(self, state: Followed, entries: Sequence[AnyRecord]) -> None:
-        account, next_ns = state.account, entries[0].timestamp_ns
+        account, oldest_ns = state.account, entries[-1].timestamp_ns - _RESUME_KEPT_NS
+        while entries:  # in parts, with a resume point between them
+            due_ns = self._save_resume_point(state, entries[0].timestamp_ns)
+            count = bisect_right(entries, max(due_ns, oldest_ns), key=attrgetter("timestamp_ns"))
+            part, entries = entries[:count], entries[count:]
+            changes = self._write_entries(state, part, postings_from_ns=part[-1].timestamp_ns)
+            self._drop_postings(state := self._require(account))
+            if account in self.awaited and astuple(self.awaited[account]) in changes.values():
+                del self.awaited[account]
+
+    def _save_resume_point(self, state: Followed, next_ns: int) -> int:
+        """Saves a resume point before an entry if one is due, and returns when the next is due."""
         query = "SELECT coalesce(max(next_ns), 0) FROM resume_point WHERE account = ?"
-        if next_ns > self._db.execute(query, (account,)).fetchone()[0] + _RESUME_EVERY_NS:
-            self._drop_ended_holds(state)
-            values = {"next": next_ns, "oldest": next_ns - _RESUME_KEPT_NS}
-            self._execute(_SAVE, account, resume=state.resume_ns, **values)
-        changes = self._write_entries(state, entries, postings_from_ns=entries[-1].timestamp_ns)
-        self._drop_postings(self._require(account))
-        if account in self.awaited and astuple(self.awaited[account]) in changes.values():
-            del self.awaited[account]
+        due_ns: int = self._db.execute(query, (state.account,)).fetchone()[0] + _RESUME_EVERY_NS
+        if next_ns <= due_ns:
+            return due_ns
+        self._drop_ended_holds(state)
+        values = {"next": next_ns, "oldest": next_ns - _RESUME_KEPT_NS}
+        self._execute(_SAVE, state.account, resume=state.resume_ns, **values)
+        return next_ns + _RESUME_EVERY_NS
 
     def trim(self, account: AccountId) -> None:
         """Deletes some of the charges that are older than `keep_days`."""
@@ -291,15 +308,20 @@ class SlimProjection(Projection):
         with self._transaction():
             if not self.kept(account).is_stale:  # another process was first
                 return
-            query = "SELECT max(resume_ns), columns, next_ns FROM resume_point WHERE account = ?"
-            resume_ns, columns, next_ns = self._db.execute(query, (account,)).fetchone()
-            kept_ns = Tables(self._db, account).charges_from_ns
-            # The corrections that are booked again need the charges that they cite.
-            is_usable = next_ns and (not kept_ns or next_ns - CORRECTION_WINDOW_NS >= kept_ns)
-            if is_usable and self._remove_from(account, resume_ns):
+            resume_ns, columns = self.last_resume_point(account)
+            if columns and self._remove_from(account, resume_ns):
                 self._execute(_RESUME, account, ns=resume_ns, columns=columns)
             else:
                 self._start_over(state)
+
+    def last_resume_point(self, account: AccountId) -> tuple[int, bytes]:
+        """Returns the time and the balances of the point, or 0 and no bytes if none is usable."""
+        query = "SELECT max(resume_ns), columns, next_ns FROM resume_point WHERE account = ?"
+        resume_ns, columns, next_ns = self._db.execute(query, (account,)).fetchone()
+        kept_ns = Tables(self._db, account).charges_from_ns
+        # The corrections that are booked again need the charges that they cite.
+        is_usable = next_ns and (not kept_ns or next_ns - CORRECTION_WINDOW_NS >= kept_ns)
+        return (resume_ns, columns) if is_usable else (0, b"")
 
     def _remove_from(self, account: AccountId, from_ns: int) -> bool:
         """Removes all postings, and the charges from `from_ns` on. Returns False instead if that
@@ -328,6 +350,10 @@ class SlimProjection(Projection):
 
     def kept(self, account: AccountId) -> Tables:
         return Tables(self._db, account)
+
+    def data_version(self) -> int:
+        """Returns a number that changes whenever another connection writes to the file."""
+        return int(self._db.execute("PRAGMA data_version").fetchone()[0])
 
     def given(self, account: AccountId) -> set[AccountId]:
         if not self._is_for_bills:
@@ -367,9 +393,10 @@ class SlimSync(Sync):
     def _differing(
         self, accounts: Sequence[AccountId]
     ) -> Generator[None, None, tuple[AccountId, ...]]:
-        awaited = self.projection.awaited
+        awaited, version = self.projection.awaited, self.projection.data_version()
         yield from self._await_balances(accounts)
-        for account in [each for each in accounts if each in awaited]:
+        has_other_writer = self.projection.data_version() != version
+        for account in [each for each in accounts if each in awaited and has_other_writer]:
             # Another process may have booked the matching entry, so repeat as the only writer.
             with self.projection._transaction():  # noqa: SLF001
                 for _ in self._await_balances([account]):
@@ -403,8 +430,14 @@ class SlimSync(Sync):
                 state, is_stale = projection.followed(account), projection.kept(account).is_stale
             if state is None or not is_stale:
                 return state
-            self._rows([account])  # nothing more is removed unless it can be read again
+            self._require_history(account, projection.last_resume_point(account)[0])
             projection.resume(state)
+
+    def _require_history(self, account: AccountId, from_ns: int) -> None:
+        """Raises unless the key and the archive allow reading again what `resume` removes."""
+        self._rows([account])
+        wanted, history = HistoryFilter(since_ns=from_ns), self.client.history
+        any(history(account, wanted=wanted, oldest_first=True, page_size=1, signer=self.signer))
 
     def _repair(self, state: Followed, survived: Cursor) -> Cursor | None:
         cursor = StoredCursors(self.projection).get(state)

@@ -20,6 +20,7 @@ from tallystick.limits import (
     DEFAULT_PAGE_RECORDS,
     MAX_BOOKED_PAGES,
     MAX_PAGE_RECORDS,
+    READING_STEP_MS,
 )
 from tallystick.reading.change_pages import ChangeQuery
 from tallystick.reading.cursors import Cursor, kept_by_all_restores, parse_cursor
@@ -123,14 +124,14 @@ class Sync:
         # The first page is small, so that every attempt makes progress even on a slow node.
         size, page_count, cursors = DEFAULT_PAGE_RECORDS, 1, StoredCursors(self.projection)
         while state := self._bookable_state(account):
-            cursor, began_ns = cursors.get(state), time.monotonic_ns()
+            cursor, began_ns = cursors.get(state), time.thread_time_ns()
             page = self._next_page(state, cursor, size)
             if isinstance(page, _Page):
                 page = self._extended(state, page, page_count - 1)
                 if cursors.advance(state, cursor, page.cursor, page.records) and not page.has_more:
                     return
                 if size == MAX_PAGE_RECORDS:
-                    page_count = _next_page_count(page_count, time.monotonic_ns() - began_ns)
+                    page_count = _next_page_count(page_count, time.thread_time_ns() - began_ns)
                 size = MAX_PAGE_RECORDS
                 if self.on_progress and page.has_more:
                     self.on_progress(account, page.cursor.next_sequence)
@@ -145,11 +146,14 @@ class Sync:
 
     def _extended(self, state: Followed, page: _Page, count: int) -> _Page:
         """Appends up to `count` further pages. A restore is left to the next step."""
+        until_ns = time.monotonic_ns() + READING_STEP_MS * 10**6
         for _ in range(count):
             more = page.has_more and self._next_page(state, page.cursor, MAX_PAGE_RECORDS)
             if not isinstance(more, _Page):
                 break
             page = _Page(page.records + more.records, more.cursor, more.has_more)
+            if time.monotonic_ns() > until_ns:
+                break
         return page
 
     def _next_page(self, state: Followed, cursor: Cursor | None, size: int) -> _Page | Cursor:
@@ -222,7 +226,7 @@ class Sync:
 
 
 def _next_page_count(count: int, spent_ns: int) -> int:
-    """Returns how many pages fit in a step, given the time that `count` pages took."""
+    """Returns how many pages fit in a step, given the processor time that `count` pages took."""
     fitting = count * BOOKING_STEP_MS * 10**6 // max(1, spent_ns)
     return max(1, min(fitting, 2 * count, MAX_BOOKED_PAGES))
 

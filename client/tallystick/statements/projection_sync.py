@@ -5,6 +5,7 @@ Entries that a restore of the ledger has lost are removed from the cache.
 """
 
 import logging
+import sqlite3
 import threading
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -84,8 +85,8 @@ def follow(
 ) -> None:
     """Runs `compare` every `interval_ms`, until `stop` is set.
 
-    Waits out an unreachable or overloaded ledger, and another process's `--rebuild`. Readers get
-    the latest result from `reports.check`.
+    Waits out an unreachable or overloaded ledger, and another process's lock on the cache. Readers
+    get the latest result from `reports.check`.
 
     Raises:
         TallystickError: Another error of `catch_up`, for example because the key was revoked.
@@ -97,4 +98,8 @@ def follow(
                 compare(client, projection, accounts)
         except (ConnectionFailed, NoLeader, Overloaded) as error:
             _LOG.warning("Failed to read the ledger, retrying: %s", error)
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
+                raise
+            _LOG.warning("Another process has locked %s, retrying.", path)
         stop.wait(timedelta(milliseconds=interval_ms).total_seconds())

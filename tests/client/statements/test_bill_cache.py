@@ -1,35 +1,42 @@
 """The slim file for bills agrees with the full cache, through restores and other writers."""
 
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import asdict, replace
 from random import Random
 from types import SimpleNamespace
 
 import pytest
-from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls, an_id
+from tests.client.statements.calls import INPUT, LEDGER, OUTPUT, OWNER, SHOP, UNIT, Calls, an_id
 from tests.client.statements.fake_stream import FakeStream
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.projections import ACME, BETA, BLOCKS, KEY, SMALL, booked
 
-from tallystick.errors import ArchiveUnavailable
+from tallystick.errors import ArchiveUnavailable, ConfigurationError
 from tallystick.reading.posting import Side
 from tallystick.statements import _sums, reports
 from tallystick.statements._slim import Retention, SlimProjection
 from tallystick.statements.projection_sync import catch_up, compare
 from tallystick.statements.reports import Dimension, EntryKind, Selection
 from tallystick.statements.sqlite_projection import DAY_NS, Projection
+from tallystick.texts.text_files import locked
 from tallystick.texts.timestamps import month_of, parse_instant, parse_zone
 from tallystick_cli.support import history_cache
 from tallystick_cli.support.history_cache import Cache, caches_for_bills, current_projection
+from tallystick_ledger.encoding.continuation_records import cont_hash
+from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.results import Cause, Effect
+from tallystick_ledger.state_rows import AccountFlags
 
 START_NS = parse_instant("2026-10-31")
+HOUR_NS = DAY_NS // 24
+GRANT = an_id(50)
 
 
 class Node(FakeStream):
     """A client that serves one account's history in short pages."""
 
-    ledger_id, genesis = LEDGER, None
+    ledger_id, genesis = LEDGER, SimpleNamespace(hold_retention_ns=HOUR_NS)
+    archived_ns = 0  # earlier entries are in an unreachable archive
 
     def __init__(self, entries, decisions=(), balances=None):
         super().__init__(entries, decisions, lambda _: 3)
@@ -37,20 +44,37 @@ class Node(FakeStream):
 
     def get_many(self, accounts, **_):
         return [
-            SimpleNamespace(account=x, owner=OWNER, unit=UNIT, **self.balances) for x in accounts
+            SimpleNamespace(
+                account=x,
+                owner=OWNER,
+                unit=UNIT,
+                flags=AccountFlags.GRANT * (x == GRANT),
+                **self.balances,
+            )
+            for x in accounts
         ]
 
     def status(self, **_):
         return SimpleNamespace(log_time_ns=1)
 
+    def _require_log(self, first, wanted):
+        times = (x.timestamp_ns for x in self.entries if x.sequence >= first)
+        if any(wanted.since_ns <= each < self.archived_ns for each in times):
+            raise ArchiveUnavailable("unreachable")
+
+    async def _page(self, query, cursor, deadline_s):
+        self._require_log(cursor.next_sequence, query.wanted)
+        return await super()._page(query, cursor, deadline_s)
+
     def __call__(self, _, wanted, **__):
+        self._require_log(1, wanted)
         return [
             x for x in self.entries[::-1] if wanted.since_ns <= x.timestamp_ns < wanted.until_ns
         ]
 
 
-def slim(path=":memory:"):
-    return SlimProjection(path, LEDGER, Retention(None))
+def slim(path=":memory:", hold_retention_ns=HOUR_NS):
+    return SlimProjection(path, LEDGER, Retention(None, "UTC", hold_retention_ns))
 
 
 def sales(count=12):
@@ -126,11 +150,15 @@ def test_a_grant_keeps_its_payer_only_if_their_hold_survives_a_restore(lost):
 @pytest.mark.parametrize("seed", [7, 20])
 def test_random_ledgers_have_the_same_bills_before_and_after_a_restore(seed):
     made, rng = random_ledger(seed, BLOCKS), Random(seed)
-    with slim() as kept, Projection(":memory:", LEDGER) as full:
+    retention_ns = made.state.genesis.hold_retention_ns
+    with slim(":memory:", retention_ns) as kept, Projection(":memory:", LEDGER) as full:
         for account in (x.account for x in made.state.accounts if made.histories[x.account]):
             entries = made.histories[account]
             surviving = entries[: rng.randint(1, len(entries))]
-            for node in Node(entries), Node(surviving, [(surviving[-1].sequence, 2**62)]):
+            last, at_ns = surviving[-1].sequence, entries[-1].timestamp_ns + 9
+            restored = Calls(account, surviving, last)  # which reuses the lost sequence numbers
+            restored.refund(at_ns + 9, ACME, 1, restored.charge(at_ns, ACME, 2, SMALL))
+            for node in Node(entries), Node(restored.entries, [(last, 2**62)]):
                 catch_up(node, kept, [account])
                 catch_up(node, full, [account])
                 assert billed(kept, account) == billed(full, account)
@@ -145,6 +173,7 @@ def test_balances_are_compared_while_calls_arrive(tmp_path, error, differing, ha
     def read_balances(accounts, **options):
         """Lets entries arrive just before and just after the comparison's read."""
         if options:
+            assert has_follower or not kept._db.in_transaction
             count = len(node.entries)
             node.balances = asdict(balances_after(entries[: count + 1]))
             node.balances["credits_pending"] += error
@@ -224,13 +253,111 @@ def test_the_full_cache_serves_a_bill_whose_history_is_unreachable(tmp_path):
     opened = session(tmp_path, entries)
     with Cache.FULL.open(opened) as full:
         catch_up(opened.client, full, [SHOP])
+    node, sales_page = opened.client, opened.client._page
+    node.archived_ns = START_NS + 1
 
-    async def recent_page(query, cursor, deadline_s):
-        if cursor.next_sequence == 1:
-            raise ArchiveUnavailable("unreachable")
-        return await opened.client._page(query, cursor, deadline_s)
+    async def page(query, *rest):
+        return await (sales_page if SHOP in query.accounts else Node([])._page)(query, *rest)
 
-    opened.client._connection.changes.page = recent_page
+    node._connection.changes.page = page
     caches = caches_for_bills(opened, [SHOP, ACME])
-    with current_projection(opened, [SHOP], 0, caches, rebuild=False) as (kept, _):
+    assert caches[0] is Cache.SLIM
+    with current_projection(opened, [SHOP, ACME], 0, caches, rebuild=False) as (kept, _):
         assert kept.path == Cache.FULL.path(opened)
+        assert kept.followed(ACME)
+
+
+@pytest.mark.parametrize("lost", [2, 4])
+def test_a_restore_removes_no_charge_that_is_only_in_an_unreachable_archive(lost):
+    calls = Calls()
+    for day in 0, 100, 300, 330, 360:
+        calls.charge(START_NS + day * DAY_NS, ACME, 1 + day, SMALL)
+    first, surviving = Node(calls.entries), calls.entries[:-lost]
+    restored = Node(surviving, [(surviving[-1].sequence, 2**62)])
+    first.lengths, restored.archived_ns = int, START_NS + 200 * DAY_NS
+    with slim() as kept, booked(Calls(entries=surviving)) as full:
+        catch_up(first, kept, [SHOP])
+        is_within_resume_points = lost == 2
+        with nullcontext() if is_within_resume_points else pytest.raises(ArchiveUnavailable):
+            catch_up(restored, kept, [SHOP])
+        assert billed(kept)[1:] == billed(full)[1:]
+
+
+def test_an_expired_hold_is_charged_late_but_not_by_a_replay():
+    calls = Calls()
+    for at_ns in START_NS, START_NS + HOUR_NS // 2, START_NS + DAY_NS:
+        calls.charge(at_ns, ACME, 7, SMALL, KEY)
+        calls.sequence += 9
+    reserve, capture, *others = calls.entries
+    freed = Effect(Cause.EXPIRY, 0, ACME, SHOP, 12, reserve.made)
+
+    def capture_after(entry, *effects):
+        place = {"sequence": entry.sequence + 2, "timestamp_ns": entry.timestamp_ns + 2}
+        return replace(capture, effects=effects, **place)
+
+    expiry = replace(capture, data=b"", conts=b"", effects=(freed,))
+    late = capture_after(others[1], replace(freed, cause=Cause.CAPTURE, beyond=12))
+    entries = [reserve, expiry, *others[:2], late, *others[2:], capture_after(others[3])]
+    with slim() as kept, booked(Calls(entries=entries)) as full:
+        for count in range(len(entries)):
+            catch_up(Node(entries[: count + 1]), kept, [SHOP])
+        assert billed(kept) == billed(full)
+        assert not kept.counterparty(SHOP, reserve.made)
+
+
+def with_full_cache(directory):
+    opened = session(directory, sales(3).entries)
+    with Cache.FULL.open(opened) as full:
+        catch_up(opened.client, full, [SHOP])
+    return opened
+
+
+def test_a_new_grant_does_not_abandon_the_full_cache(tmp_path):
+    assert caches_for_bills(with_full_cache(tmp_path), [SHOP, GRANT]) == [Cache.FULL]
+
+
+def test_a_full_cache_under_the_other_name_is_not_converted(tmp_path):
+    opened = with_full_cache(tmp_path)
+    path = Cache.FULL.path(opened).rename(Cache.SLIM.path(opened))
+    with pytest.raises(ConfigurationError, match="is a full cache"):
+        bill(opened)
+    with Projection(path, LEDGER) as full:
+        assert full.statement(SHOP, 0, 2**62).adds_up
+
+
+def test_a_locked_and_damaged_full_cache_does_not_stop_a_bill(tmp_path):
+    opened = with_full_cache(tmp_path)
+    expected, path = bill(opened), Cache.FULL.path(opened)
+    path.write_bytes(b"damaged" * 999)
+    with locked(path):
+        assert bill(opened) == expected
+
+
+def test_wrong_sums_are_noticed_and_a_rebuild_names_the_other_cache(tmp_path, capsys):
+    opened, caches = with_full_cache(tmp_path), [Cache.SLIM, Cache.FULL]
+    with Cache.SLIM.open(opened) as kept:
+        catch_up(opened.client, kept, [SHOP])
+        _sums.roll_up(kept.kept(SHOP), 0)
+    for rebuild in False, True:
+        with current_projection(opened, [SHOP], 0, caches, rebuild=rebuild) as (_, compared):
+            assert compared.differing == (() if rebuild else (SHOP,))
+        assert (Cache.FULL.value in capsys.readouterr().err) == rebuild
+
+
+@pytest.mark.parametrize("fault", ["source", "meter twice", "line count", "short terms"])
+def test_a_malformed_call_is_rejected(fault):
+    reserve, capture, _ = sales(1).entries
+    data, conts = capture.data, capture.conts
+    if fault == "source":
+        data = data[:6] + b"\x63" + data[7:]
+    elif fault == "meter twice":
+        conts = conts.replace(OUTPUT, INPUT)
+    elif fault == "line count":
+        conts = conts[:40] + b"\x09" + conts[41:]
+    else:
+        reserve = replace(reserve, conts=reserve.conts[:128])
+    capture = replace(capture, data=data[:80] + cont_hash(conts) + data[112:], conts=conts)
+    with slim() as kept:
+        kept.add(SHOP, OWNER, UNIT)
+        with pytest.raises(LedgerError):
+            kept.book(SHOP, [reserve, capture], 0)

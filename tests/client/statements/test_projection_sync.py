@@ -1,5 +1,6 @@
 """A follower keeps the cache current with a provider's smallest keys, while commands use it."""
 
+import sqlite3
 import threading
 import time
 from pathlib import Path
@@ -66,8 +67,10 @@ def test_follower_records_new_charges(run: Run, tmp_path: Path, scope: str) -> N
         assert reports.check(reader, shop).agrees
 
 
-def test_a_follower_retries_an_outage_but_not_a_rejected_key(monkeypatch) -> None:
-    errors = [AccessDenied("revoked"), ConnectionFailed("down")]
+def test_a_follower_retries_an_outage_and_a_lock_but_not_a_rejected_key(monkeypatch) -> None:
+    busy = sqlite3.OperationalError("database is locked")
+    busy.sqlite_errorcode = sqlite3.SQLITE_BUSY
+    errors = [AccessDenied("revoked"), busy, ConnectionFailed("down")]
 
     def compare(*_):
         raise errors.pop()
