@@ -436,8 +436,19 @@ class SlimSync(Sync):
     def _require_history(self, account: AccountId, from_ns: int) -> None:
         """Raises unless the key and the archive allow reading again what `resume` removes."""
         self._rows([account])
-        wanted, history = HistoryFilter(since_ns=from_ns), self.client.history
-        any(history(account, wanted=wanted, oldest_first=True, page_size=1, signer=self.signer))
+        token = b""
+        while True:
+            page = self.client.history.page(
+                account,
+                wanted=HistoryFilter(since_ns=from_ns),
+                oldest_first=True,
+                page_size=1,
+                page_token=token,
+                signer=self.signer,
+                deadline_s=self.deadline_s,
+            )
+            if page.records or not (token := page.page_token):
+                return
 
     def _repair(self, state: Followed, survived: Cursor) -> Cursor | None:
         cursor = StoredCursors(self.projection).get(state)

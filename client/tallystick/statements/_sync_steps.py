@@ -202,7 +202,9 @@ class Sync:
     def _last_surviving_entry(self, state: Followed, from_ns: int) -> HistoryRecord | None:
         self._rows([state.account])  # a key that may not read the account sees no history either
         wanted = HistoryFilter(since_ns=from_ns, until_ns=state.resume_ns)
-        for entry in self.client.history(state.account, wanted=wanted, signer=self.signer):
+        # The newest entry usually matches, and a longer page could need the archive.
+        entries = self.client.history(state.account, wanted=wanted, page_size=1, signer=self.signer)
+        for entry in entries:
             matches = self._matches(state.account, entry)
             if all(matches) and (matches or entry.timestamp_ns + 1 == state.resume_ns):
                 return entry

@@ -66,7 +66,11 @@ class Node(FakeStream):
         self._require_log(cursor.next_sequence, query.wanted)
         return await super()._page(query, cursor, deadline_s)
 
-    def __call__(self, _, wanted, **__):
+    def page(self, account, *, wanted, deadline_s, **_):  # noqa: ARG002 - it must be passed
+        return SimpleNamespace(records=self(account, wanted, 1)[-1:], page_token=b"")
+
+    def __call__(self, _, wanted, page_size, **__):
+        assert page_size == 1, "a longer page could reach into the archive"
         self._require_log(1, wanted)
         return [
             x for x in self.entries[::-1] if wanted.since_ns <= x.timestamp_ns < wanted.until_ns
