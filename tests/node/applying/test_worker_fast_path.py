@@ -339,7 +339,7 @@ async def test_write_quota_is_charged_before_a_block_can_evict_its_signer(store,
     applier = applying.applier
     before = applier.kernel.status().next_sequence
     monkeypatch.setattr(apply, "_CHARGED_NS", 2**64)
-    applier.charge = lambda _: charged.append(applier.kernel.status().next_sequence)
+    applier.count_quota = lambda _: charged.append(applier.kernel.status().next_sequence)
     applier.put(applying.entries)
     await applier.stop()
     assert charged == [before]
