@@ -4,7 +4,7 @@ Importing and collecting is a large part of the quick tier's time. So each worke
 of the folders, and collects nothing else.
 
 In the slow suites, every worker collects all tests, and takes one module at a time. Modules that
-start nodes come first, because they take longest.
+start nodes or have their own time limit come first, because they take longest.
 """
 
 from pathlib import Path
@@ -17,6 +17,7 @@ from xdist.scheduler import EachScheduling, LoadFileScheduling
 
 # All other folders are one more share. The shares take about the same time.
 _SHARES: Final = (("apps",), ("cli", "client", "cluster"))
+_SLOW_MARKERS: Final = ("cluster", "timeout")
 _TESTS: Final = Path(__file__).resolve().parent
 
 
@@ -50,5 +51,5 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 @pytest.hookimpl(trylast=True)  # after the selection
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    with_nodes = {item.path for item in items if item.get_closest_marker("cluster")}
-    items.sort(key=lambda item: (item.path not in with_nodes, str(item.path)))
+    slow = {item.path for item in items if any(map(item.get_closest_marker, _SLOW_MARKERS))}
+    items.sort(key=lambda item: (item.path not in slow, str(item.path)))
