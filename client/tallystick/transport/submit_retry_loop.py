@@ -144,7 +144,7 @@ class Delivery(ABC, Generic[Outcome]):
     async def _try_attempt(
         self, node: Node, batch: list[PendingEnvelope[Outcome]]
     ) -> AttemptResult:
-        """Makes one attempt, converting connection errors to a `AttemptResult`."""
+        """Makes one attempt, converting connection errors to an `AttemptResult`."""
         try:
             await self._pool.connect(node, min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
             # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
