@@ -115,7 +115,7 @@ class SimNode:
     def submit_stream(self) -> "SimCall":
         return SimCall(self)
 
-    def ask(
+    def call(
         self,
         method: Any,
         request: bytes,

@@ -447,11 +447,11 @@ class Careless(PendingEnvelope[Any]):
     __slots__ = ()
 
     @property
-    def under_way(self) -> bool:
+    def in_flight(self) -> bool:
         return False
 
-    @under_way.setter
-    def under_way(self, _: bool) -> None:
+    @in_flight.setter
+    def in_flight(self, _: bool) -> None:
         pass
 
 
