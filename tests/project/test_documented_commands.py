@@ -19,7 +19,7 @@ PAGES = ("README.md", "CHANGELOG.md", "docs/*.md", "docs/[gor]*/*.md", "docs/int
 FENCE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
 SPAN = re.compile(r"`([^`\n]+)`")
 FILE = re.compile(r"`([\w./*-]+\.(?:py|rs))`")
-METHOD = re.compile(r"(?<![\w-])client\.([a-z]\w*(?:\.[a-z]\w*)?)\b")
+METHOD = re.compile(r"(?<![\w-])(?<!tests\.)client\.([a-z]\w*(?:\.[a-z]\w*)?)\b")
 MESSAGE = re.compile(r"tallystick (node|bench)( stops|[:(])")
 PLACEHOLDER = re.compile(r"[A-Z_…]+\d*")
 # A command in a message or a template: in backticks, in a tag, after a colon, or on its own line.
