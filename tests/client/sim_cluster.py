@@ -85,7 +85,7 @@ class SimNode:
     is_connecting = False
 
     def start_read(self, *arguments: Any) -> asyncio.Task[Any]:
-        return asyncio.ensure_future(self.ask(*arguments))
+        return asyncio.ensure_future(self.call(*arguments))
 
     def replace_if_silent(self) -> None:
         """Does nothing, because these connections never die silently."""
