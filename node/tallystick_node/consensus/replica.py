@@ -280,13 +280,13 @@ class Replica:
             task.add_done_callback(exit_if_task_failed)
         self._run_actions()
 
-    async def transfer_leadership(self) -> bool:
-        """Transfers leadership to another voter and returns whether a transfer began.
+    async def transfer_leadership(self) -> None:
+        """Transfers leadership to another voter, if one can take it.
 
         Waits until this node is no longer the leader, or for `TRANSFER_TIMEOUT_S`.
         """
         if self.role is not Role.LEADER or self._halted or not self._peers:
-            return False
+            return
         raft = self._config.raft
         for _ in range(HEARTBEATS_TO_HAND_OVER):
             if self._consensus.transfer_leadership():
@@ -294,7 +294,7 @@ class Replica:
             # CheckQuorum marks each follower inactive until it responds again.
             await asyncio.sleep(raft.heartbeat_ticks * raft.tick_ms / 1000)
         else:
-            return False
+            return
         self._run_actions()
         try:
             async with asyncio.timeout(TRANSFER_TIMEOUT_S):
@@ -303,7 +303,6 @@ class Replica:
                     await self._role_changed.wait()
         except TimeoutError:
             _log.info("leadership transfer timed out")
-        return True
 
     async def stop(self) -> None:
         """Transfers leadership, closes peer connections and finishes pending writes."""

@@ -56,8 +56,8 @@ def an_older_copy_follows_any_leader(patch: pytest.MonkeyPatch) -> None:
 def a_node_that_stops_hands_over_last(patch: pytest.MonkeyPatch) -> None:
     hand_over, stop = Replica.transfer_leadership, Replica.stop
 
-    async def not_yet(_: Replica) -> bool:
-        return False
+    async def not_yet(_: Replica) -> None:
+        pass
 
     async def hand_over_and_stop(replica: Replica) -> None:
         await hand_over(replica)
