@@ -1,6 +1,6 @@
 """Builds the image from the unchanged Dockerfile, on stand-ins for its bases.
 
-Debian with its own Python stands in for both Python images. The Rust stand-in compiles nothing
+Debian with its own Python replaces both Python images. The Rust stand-in compiles nothing
 (cargo.sh). The build has no network, so packages and crates are downloaded before it.
 
 Usage: python -m tests.containers.image
