@@ -67,7 +67,6 @@ from tallystick_node.peers.identity import (
 )
 from tallystick_node.storage import Store
 from tallystick_node.storage.archive_rows import ShortLogStage
-from tallystick_node.storage.database import Database
 from tallystick_node.storage.row_encoding import HardState, LogEntry
 
 _TERM: Final = 1
@@ -151,10 +150,7 @@ def restore_node(
                 store.advance_short_log_stage(ShortLogStage.PREPARED)
             install(store, staged)
             store.old = log
-        _write_log(store, islice(blocks, store.last_index - store.base_index, None), on_written)
-        if log is not None:
-            keep_old_citations(store, store.base_index + 1, store.last_index + 1)
-    mark_copy(directory)
+        write_restored_log(directory, store, blocks, on_written)
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
     return start
@@ -236,31 +232,22 @@ def _has_file(storage: Storage, path: str) -> bool:
     return False
 
 
-def make_store(
-    directory: Path,
-    identity: NodeIdentity,
-    blocks: Iterable[bytes],
-    *,
-    database: type[Database] = Database,
+def write_restored_log(
+    directory: Path, store: Store, blocks: Iterable[bytes], on_written: Callable[[int], None]
 ) -> None:
-    """Creates a store whose log contains `blocks` as committed entries of term 1.
+    """Writes a restored node's log, and marks the node as a possibly stale replica.
 
-    Raises:
-        OSError: The store cannot be written.
+    `blocks` start at the store's base. Those that an interrupted restore has written are skipped.
     """
-    path = directory / DATABASE_DIRECTORY
-    Store.create(path, identity, database=database)
-    with closing(Store.open(path, identity, database=database)) as store:
-        _write_log(store, blocks, lambda _: None)
-    mark_copy(directory)
-
-
-def _write_log(store: Store, blocks: Iterable[bytes], on_written: Callable[[int], None]) -> None:
-    for group in _entry_batches(blocks, store.last_index + 1):
+    missing = islice(blocks, store.last_index - store.base_index, None)
+    for group in _entry_batches(missing, store.last_index + 1):
         store.write([(group, HardState(_TERM, 0, group[-1].index))])
         store.sync()
         on_written(block_header(group[-1].payload).first_sequence)
     store.write([((), HardState(_TERM, 0, store.last_index))])
+    if store.base is not None:
+        keep_old_citations(store, store.base_index + 1, store.last_index + 1)
+    mark_copy(directory)
 
 
 def _entry_batches(blocks: Iterable[bytes], first_index: int) -> Iterator[list[LogEntry]]:

@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import TypeVar
 
@@ -14,7 +15,7 @@ from tests.simulator.virtual_loop import Process
 
 from tallystick_node.admin.audit import NodeBlocks
 from tallystick_node.backups import final_backup
-from tallystick_node.backups.restore import make_store
+from tallystick_node.backups.restore import write_restored_log
 from tallystick_node.storage import Store
 
 Result = TypeVar("Result")
@@ -84,7 +85,10 @@ def _make_all(simulation: Simulation, blocks: list[bytes]) -> None:
 
 
 def _make_anew(node: SimNode, blocks: list[bytes]) -> None:
-    make_store(node.directory, node.identity, blocks, database=database_on(node.disk))
+    path = node.directory / DATABASE_DIRECTORY
+    Store.create(path, node.identity, database=database_on(node.disk))
+    with closing(_open(node)) as store:
+        write_restored_log(node.directory, store, blocks, lambda _: None)
 
 
 def _open(node: SimNode) -> Store:

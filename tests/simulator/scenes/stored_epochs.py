@@ -16,9 +16,9 @@ from tests.simulator.customers import Payment
 from tests.simulator.disk import Batch, Image
 from tests.simulator.lost_disks import come_back, lose_disk, until_it_votes
 from tests.simulator.network import CLIENT
-from tests.simulator.node import DATABASE_DIRECTORY, SimNode, database_on
+from tests.simulator.node import DATABASE_DIRECTORY, SimNode
 from tests.simulator.scenes.liars import order, payment_of
-from tests.simulator.scenes.restores import _offline, _open
+from tests.simulator.scenes.restores import _make_anew, _offline, _open
 from tests.simulator.simulation import Simulation
 from tests.simulator.virtual_loop import ProcessEndedError
 
@@ -31,7 +31,6 @@ from tallystick_ledger.records import CorrectionReason, Refund, Transfer
 from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.archive.install import install
 from tallystick_node.archive_jobs import may_wait
-from tallystick_node.backups.restore import make_store
 from tallystick_node.epochs.notes import SIGNED_FILE, sign_epoch
 from tallystick_node.storage.indexes import REBUILD_FILE
 from tallystick_node.storage.row_encoding import HardState
@@ -361,8 +360,7 @@ async def a_node_joins_a_restored_ledger(simulation: Simulation) -> None:
         shutil.rmtree(node.directory / DATABASE_DIRECTORY)
         node.disk.put_back(Image({}))
         node.identity = replace(node.identity, restorations=decision(*end))
-        make = partial(make_store, blocks=archive.blocks, database=database_on(node.disk))
-        _offline(node, lambda x, make=make: make(x.directory, x.identity))
+        _offline(node, partial(_make_anew, blocks=archive.blocks))
         node.start()
     await simulation.customers.pay()
     node = (await simulation.followers())[0]
