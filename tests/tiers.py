@@ -53,6 +53,15 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return is_ignored or None
 
 
+def has_quick_tests(path: Path) -> bool:
+    """Whether `make test` collects this file."""
+    return (
+        path.match("test_*.py")
+        and not any(path.is_relative_to(_TESTS / each) for each in ("external", "stored"))
+        and _may_have_tests(path.read_text(encoding="utf-8"), QUICK, None)
+    )
+
+
 def _may_have_tests(source: str, expression: str, test_set: str | None) -> bool:
     assignment = re.search(r"^pytestmark = (\[[^]]*|.*)", source, re.MULTILINE)
     of_module = _markers(assignment[1] if assignment else "")
