@@ -22,9 +22,11 @@ from tallystick_gateway.billing.payer import Payee
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _T = TypeVar("_T")
 _HOLD: Final = slice(8, 24)  # in a CAPTURE and in an EXTEND
+_EXPIRY: Final = slice(72, 80)  # in a RESERVE and in an EXTEND
+_KINDS: Final = (Kind.RESERVE, Kind.EXTEND, Kind.CAPTURE)
 _PAGE_RECORDS: Final = 1_000
 _HOLD_LIFE_NS: Final = int((limits.HOLD_LIFE_S + limits.CLOCK_MARGIN_S) * 10**9)
-# A hold's first capture is at most this much earlier than its `until_ns`.
+# A hold's RESERVE is at most this much earlier than its `until_ns`.
 _EARLIER_NS: Final = int((limits.RESERVE_VALID_S + 2 * limits.CLOCK_MARGIN_S) * 10**9)
 
 
@@ -70,13 +72,15 @@ class PastCaptures:
     async def _search(self, holds: dict[HoldId, int], payee: Payee) -> set[HoldId]:
         """Returns the captured holds. It reads only as far as a capture was possible."""
         genesis, captured = self._client.genesis, set[HoldId]()
-        since_ns, renewed_ns = max(0, min(holds.values()) - _EARLIER_NS), max(holds.values())
+        since_ns = max(0, min(holds.values()) - _EARLIER_NS)
+        expiry_ns = max(holds.values()) + _HOLD_LIFE_NS
         async for each in self._records(payee, since_ns):
-            if (hold := HoldId(bytes(each.data[_HOLD]))) in holds:
-                renewed_ns = max(renewed_ns, each.timestamp_ns)
+            if (hold := HoldId(each.made or bytes(each.data[_HOLD]))) in holds:
                 if each.kind is Kind.CAPTURE:
                     captured.add(hold)
-            expired_for_ns = each.timestamp_ns - renewed_ns - _HOLD_LIFE_NS
+                else:  # an x402 payer chooses the expiry
+                    expiry_ns = max(expiry_ns, int.from_bytes(each.data[_EXPIRY], "little"))
+            expired_for_ns = each.timestamp_ns - expiry_ns
             is_too_late = genesis is not None and expired_for_ns > genesis.hold_retention_ns
             if is_too_late or len(captured) == len(holds):
                 break
@@ -86,7 +90,7 @@ class PastCaptures:
         read = partial(
             self._client.history.page,
             payee.account,
-            wanted=HistoryFilter((Kind.CAPTURE, Kind.EXTEND), Outcome.EXECUTED, since_ns=since_ns),
+            wanted=HistoryFilter(_KINDS, Outcome.EXECUTED, since_ns=since_ns),
             oldest_first=True,
             page_size=_PAGE_RECORDS,
             signer=payee.signer,

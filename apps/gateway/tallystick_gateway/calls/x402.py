@@ -162,7 +162,7 @@ class X402:
         try:
             receipt = await self._submit(payment, payee)
             self._journal.add(
-                hold_id, journal_entry(payee, self._client.now_ns(), pricing.quote_hex)
+                hold_id, journal_entry(payee, receipt.timestamp_ns, pricing.quote_hex)
             )
         except refusals.PAYMENT_FAILED:
             self._journal.remove(hold_id)

@@ -32,6 +32,7 @@ from tallystick import (
 )
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_gateway import Gateway
+from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.calls.x402 import X402
 from tallystick_ledger.records import Capture, Release, Reserve
 
@@ -305,3 +306,18 @@ async def test_disconnected_agent_pays_for_generated_tokens(
         await stream.close()
 
     await until(lambda: place.earned == PROMPT_TOKENS * INPUT + 2 * OUTPUT)
+
+
+async def test_the_journal_has_the_time_at_which_recovery_finds_the_payment(
+    place, agent, gateway, monkeypatch
+):
+    add, entries = Journal.add, {}
+
+    def remember(journal, hold, entry):
+        entries[hold] = entry
+        add(journal, hold, entry)
+
+    monkeypatch.setattr(Journal, "add", remember)
+    assert (await post(gateway, await agent.pay(gateway)))[0] == 200
+    (row,) = await place.market.client.holds.get([*entries], signer=place.market.payee)
+    assert entries[row.hold].until_ns == row.created_at_ns

@@ -12,6 +12,7 @@ from tests.apps.gateway.waiting import until
 
 from tallystick import ArchiveUnavailable, CaptureSource, ConfigurationError, HoldId, Meter, Usage
 from tallystick_gateway import Gateway
+from tallystick_gateway.billing import past_captures
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 from tallystick_gateway.billing.pricing import pricing_from_card
 from tallystick_gateway.errors import JournalFull
@@ -113,7 +114,7 @@ def test_journal_keeps_working_if_compaction_runs_out_of_space(
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[0]: OpenHold(1)}
 
 
-async def hold(place: Place) -> HoldId:
+async def hold(place: Place, expires_in_s: int = 900) -> HoldId:
     """Creates a hold for the gateway's account, as if left by a killed process."""
     market = place.market
     assert place.card is not None
@@ -124,7 +125,7 @@ async def hold(place: Place) -> HoldId:
         market.payee_account,
         500,
         terms=pricing_from_card(card, "m-small", time.time_ns).terms,
-        expires_in_s=900,
+        expires_in_s=expires_in_s,
     )
     return made.id
 
@@ -269,3 +270,62 @@ async def test_a_pruned_hold_is_uncharged_only_if_the_history_has_no_capture(
         await until(lambda: not Journal(place.directory / "journal").open_holds)
     assert [each for each in holds if f"{each.hex()} was not charged" in caplog.text] == [uncharged]
     assert len(searches) == 2
+
+
+async def pass_hours(place, count):
+    """Makes a record each hour, at which the ledger expires and prunes holds."""
+    for _ in range(count):
+        place.pass_time(3_601)
+        await capture(place, await hold(place))
+
+
+async def capture(place, made):
+    market = place.market
+    await market.client.holds.capture_usage(made, USED.usage, final=True, signer=market.payee)
+
+
+async def journaled_hold(place, expires_in_s=900):
+    journal, made = begun(place.directory / "journal"), await hold(place, expires_in_s)
+    journal.add(made, OpenHold(place.market.client.now_ns()))
+    journal.record(made, USED)
+    journal.close()
+    return made
+
+
+async def is_listed_as_uncharged(place, made, caplog):
+    assert await place.market.client.holds.get([made]) == [None]
+    async with Gateway(place.settings(), environment=place.market.surroundings):
+        await until(lambda: not Journal(place.directory / "journal").open_holds)
+    return f"{made.hex()} was not charged" in caplog.text
+
+
+@pytest.mark.parametrize("is_extended", [False, True])
+async def test_a_late_capture_of_a_long_hold_is_found(place, caplog, is_extended):
+    made = await journaled_hold(place, 900 if is_extended else 7_000)
+    if is_extended:
+        await place.market.client.holds.extend(made, 0, expires_in_s=7_000)
+    await pass_hours(place, 2)
+    await capture(place, made)
+    await pass_hours(place, 2)
+    assert not await is_listed_as_uncharged(place, made, caplog)
+
+
+@pytest.mark.parametrize(("is_lost", "pages"), [(False, 4), (True, 1)])
+async def test_the_search_ends_at_the_last_possible_capture_or_at_lost_history(
+    place, caplog, monkeypatch, is_lost, pages
+):
+    made, history = await journaled_hold(place), type(place.market.client.history)
+    await pass_hours(place, 5)
+    read, requests, lost = history.page, [], ArchiveUnavailable("lost")
+    lost.retryable = False
+
+    async def page(*arguments, **options):
+        requests.append(options)
+        if is_lost:
+            raise lost
+        return await read(*arguments, **options)
+
+    monkeypatch.setattr(history, "page", page)
+    monkeypatch.setattr(past_captures, "_PAGE_RECORDS", 1)
+    assert await is_listed_as_uncharged(place, made, caplog)
+    assert (len(requests), "could not be ruled out" in caplog.text) == (pages, is_lost)
