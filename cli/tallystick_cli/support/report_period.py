@@ -11,8 +11,7 @@ from typing import Annotated, Final, TypeAlias
 import typer
 
 from tallystick.errors import AccessDenied, ArchiveUnavailable, InvalidArgument, ProtocolError
-from tallystick.limits import LOCAL_LOG_NS
-from tallystick.reading.history import HistoryFilter
+from tallystick.reading.history import HistoryFilter, Outcome
 from tallystick.reading.posting import Side
 from tallystick.resources.grants import GrantState
 from tallystick.statements._slim import SlimProjection
@@ -23,6 +22,7 @@ from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
 from tallystick_cli.support.session import Owns, Session
 from tallystick_cli.support.sponsored_grants import sponsored_grants
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
+from tallystick_ledger.records import Account, AccountOperation, Kind
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
 FILE_NAME: Final = "tallystick-statements.sqlite"
@@ -148,10 +148,12 @@ def _existed_before(opened: Session, account: AccountId, at_ns: int) -> bool:
         return any(
             opened.client.history(account, wanted=HistoryFilter(until_ns=at_ns), page_size=1)
         )
-    except ArchiveUnavailable:  # the account is older than the nodes' log
-        if at_ns < opened.client.now_ns() - LOCAL_LOG_NS:
-            raise
-        return True
+    except ArchiveUnavailable:  # the nodes may still have all the log since then
+        later = HistoryFilter((Kind.ACCOUNT,), Outcome.EXECUTED, since_ns=at_ns)
+        return not any(
+            isinstance(each.record, Account) and each.record.operation is AccountOperation.OPEN
+            for each in opened.client.history(account, wanted=later)
+        )
 
 
 def iter_exports(
