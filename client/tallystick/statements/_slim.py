@@ -54,6 +54,7 @@ _INCREMENTAL_VACUUM: Final = 2
 _IDS: Final = ("account", "side", "counterparty", "customer", "model", "end_user")
 _NUMBER: Final = {x: f"(SELECT number FROM id WHERE value = x.{x})" for x in _IDS}  # noqa: S608
 _OF_CHARGE: Final = "account = x.account AND timestamp_ns = x.start_ns"
+# `sponsored` is unused, but the console of 0.9.0 cannot write its file without it.
 _CONVERT: Final = f"""
 ALTER TABLE meta ADD COLUMN zone TEXT NOT NULL DEFAULT '';
 ALTER TABLE account ADD COLUMN postings_from_ns INTEGER NOT NULL DEFAULT 0;
@@ -61,6 +62,9 @@ ALTER TABLE account ADD COLUMN charges_from_ns INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE account ADD COLUMN trimmed_sequence INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE account ADD COLUMN is_stale INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE origin ADD COLUMN until_ns INTEGER NOT NULL DEFAULT 0;
+CREATE TABLE sponsored (
+    account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
+) WITHOUT ROWID;
 CREATE TABLE resume_point (account, resume_ns, columns, next_ns);
 CREATE TABLE saved_origin AS SELECT 0 AS resume_ns, * FROM origin LIMIT 0;
 CREATE TABLE id (number INTEGER PRIMARY KEY, value UNIQUE);
@@ -169,6 +173,7 @@ class SlimProjection(Projection):
             if self._is_for_bills and self._schema_version() < BILLS_VERSION:
                 with self._transaction():
                     if self._schema_version() < BILLS_VERSION:  # unless another process was first
+                        self._rebook_returned_transfers()
                         self._run(_CONVERT_FOR_BILLS)
         except sqlite3.Error as error:
             raise ConfigurationError(f"Failed to convert {path}: {error}.") from error

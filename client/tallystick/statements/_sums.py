@@ -20,9 +20,9 @@ With many customers, each charge changes a page of its own in every sum by custo
 bills therefore adds to those sums in large batches, and reads the *unsummed* rest from `charge`.
 
 SQLite cannot add 128-bit integers. A row therefore holds 32 bits of each value, and a larger value
-continues in rows with a larger `shift`. That is exact for 2^31 charges in one sum, beyond which a
-query fails. The values are the fields of `Sum`, followed by the quantities of the account's meters
-in order of first use. They continue in rows with a larger `first_value` if they do not fit.
+continues in rows with a larger `shift`, to which a sum also carries before it can overflow. The
+values are the fields of `Sum`, followed by the quantities of the account's meters in order of first
+use. They continue in rows with a larger `first_value` if they do not fit.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -44,6 +44,9 @@ _DAY_NS: Final = 24 * _HOUR_NS
 _EPOCH: Final = date(1970, 1, 1)
 _LIMB_BITS: Final = 32
 _LIMB: Final = 1 << _LIMB_BITS
+# With these, a query can add up all four kinds, over 2^29 rows, within 63 bits.
+_CARRY_FROM: Final = 1 << 60
+_RECORDS_BETWEEN_CARRIES: Final = 1 << 26
 _WIDTH: Final = 12  # seven meters fit in the first row
 _VALUES: Final = [f"v{index}" for index in range(_WIDTH)]
 FIELD_COUNT: Final = 5
@@ -89,13 +92,9 @@ CREATE INDEX charge_by_model ON charge (account, model, sequence, side, kind);
 CREATE INDEX charge_by_kind ON charge (account, side, kind);
 CREATE INDEX charge_by_cited ON charge (account, cited) WHERE cited != 0;
 """
-# `sponsored` is unused, but the console of 0.9.0 cannot write its file without it.
 SCHEMA: Final = f"""{CREATE_CHARGE}
 CREATE TABLE tagged (
     account, end_user, customer, PRIMARY KEY (account, end_user, customer)
-) WITHOUT ROWID;
-CREATE TABLE sponsored (
-    account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
 ) WITHOUT ROWID;
 """ + "".join(CREATE[table] for table in FULL_SUMS)
 _CHARGE_KEYS: Final = (
@@ -168,23 +167,51 @@ def add_row(total: Sum | None, row: Sequence[Any], meters: Sequence[bytes]) -> S
 
 def roll_up(tables: Tables, from_ns: int) -> None:
     """Adds an account's rows of `charge` from `from_ns` on to the tables of sums."""
-    row_count = _add_charges(tables, "total", "0", from_ns, LAST_NS)
+    query = "SELECT start_ns FROM charge WHERE account = ? AND sequence >= ? ORDER BY sequence"
+    while from_ns < LAST_NS:
+        end = min(next_sequence(tables, from_ns) + _RECORDS_BETWEEN_CARRIES, LAST_NS)
+        (to_ns,) = tables.db.execute(f"{query} LIMIT 1", (tables.key, end)).fetchone() or (LAST_NS,)
+        _add_period(tables, from_ns, to_ns)
+        _carry_if_due(tables)
+        from_ns = to_ns
+
+
+def _carry_if_due(tables: Tables) -> None:
+    """Moves the high bits of all sums to the next `shift`, once `total`, the largest, needs it."""
+    largest = f"max({', '.join(f'abs(coalesce({each}, 0))' for each in _VALUES)})"
+    high = ", ".join(f"{each} >> {_LIMB_BITS}" for each in _VALUES)
+    low = ", ".join(f"{each} = {each} & {_LIMB - 1}" for each in _VALUES)
+    db, large = tables.db, f"WHERE account = ? AND shift = ? AND {largest} >= {_LIMB}"
+    query = f"SELECT account, shift FROM total WHERE account = ? AND {largest} >= ?"  # noqa: S608
+    while due := db.execute(f"{query} LIMIT 1", (tables.key, _CARRY_FROM)).fetchone():
+        for table in SLIM_SUMS if tables.zone else FULL_SUMS:
+            name, key = stored_name(tables, table), f"{_KEYS[table]}, first_value, shift"
+            db.execute(
+                f"INSERT INTO {name} SELECT {key} + {_LIMB_BITS}, sequence, {high} "  # noqa: S608
+                f"FROM {name} {large} ON CONFLICT ({key}) DO UPDATE SET {_ADD}",
+                due,
+            )
+            db.execute(f"UPDATE {name} SET {low} {large}", due)  # noqa: S608
+
+
+def _add_period(tables: Tables, from_ns: int, to_ns: int) -> None:
+    row_count = _add_charges(tables, "total", "0", from_ns, to_ns)
     if tables.zone is None:
         for table, ns in _STEPS_NS.items():
-            _add_charges(tables, table, f"start_ns / {ns} * {ns}", from_ns, LAST_NS)
+            _add_charges(tables, table, f"start_ns / {ns} * {ns}", from_ns, to_ns)
     if tables.is_for_bills:
-        _add_by_calendar(tables, ["daily_model"], from_ns)
-        _add_by_customer_if_due(tables, from_ns, row_count)
+        _add_by_calendar(tables, ["daily_model"], from_ns, to_ns)
+        _add_by_customer_if_due(tables, from_ns, to_ns, row_count)
         return
-    _add_by_calendar(tables, MONTHLY + DAILY if tables.zone else MONTHLY, from_ns)
+    _add_by_calendar(tables, MONTHLY + DAILY if tables.zone else MONTHLY, from_ns, to_ns)
     tables.db.execute(  # an index of `charge` would instead change a page for each charge
         "INSERT OR IGNORE INTO tagged SELECT account, end_user, customer FROM charge "
-        "WHERE account = ? AND sequence >= ?",
-        (tables.key, next_sequence(tables, from_ns)),
+        "WHERE account = ? AND sequence >= ? AND sequence < ?",
+        (tables.key, next_sequence(tables, from_ns), next_sequence(tables, to_ns)),
     )
 
 
-def _add_by_customer_if_due(tables: Tables, from_ns: int, row_count: int) -> None:
+def _add_by_customer_if_due(tables: Tables, from_ns: int, to_ns: int, row_count: int) -> None:
     """Counts new rows as unsummed, and sums them all once each page of sums gets many."""
     db, (earlier_ns, earlier_count) = tables.db, _unsummed(tables)
     from_ns, row_count = min(from_ns, earlier_ns), row_count + earlier_count
@@ -192,7 +219,7 @@ def _add_by_customer_if_due(tables: Tables, from_ns: int, row_count: int) -> Non
     if row_count >= min(UNSUMMED_ROWS_PER_ID * id_count, MAX_UNSUMMED_ROWS):
         # Sorting writes each page once, but a restore's whole month would not fit in memory.
         order = "customer, sequence" if row_count < 2 * MAX_UNSUMMED_ROWS else "sequence"
-        _add_by_calendar(tables, BY_CUSTOMER, from_ns, order)
+        _add_by_calendar(tables, BY_CUSTOMER, from_ns, to_ns, order)
         from_ns, row_count = LAST_NS, 0
     db.execute("INSERT OR REPLACE INTO unsummed VALUES (?, ?, ?)", (tables.key, from_ns, row_count))
 
@@ -205,12 +232,12 @@ def _unsummed(tables: Tables) -> tuple[int, int]:
 
 
 def _add_by_calendar(
-    tables: Tables, names: Iterable[str], from_ns: int, order: str = "sequence"
+    tables: Tables, names: Iterable[str], from_ns: int, to_ns: int, order: str = "sequence"
 ) -> None:
     for table in names:
-        for start, end in _calendar(tables, table, from_ns, LAST_NS, next_charge_ns):
+        for start, end in _calendar(tables, table, from_ns, to_ns, next_charge_ns):
             stored = str(stored_start(tables, start))
-            _add_charges(tables, table, stored, max(start, from_ns), end, order)
+            _add_charges(tables, table, stored, max(start, from_ns), min(end, to_ns), order)
 
 
 def _add_charges(

@@ -509,7 +509,7 @@ def _read(
     with projection.snapshot() as db:
         states = _tracked_accounts(projection, selection)
         parts = [Tables(db, each.account) for each in states]
-        matches = [set(_matching_sequences(x, selection, numbers, limit, cited)) for x in parts]
+        matches = [_matching_sequences(x, selection, numbers, limit, cited) for x in parts]
         # A page ends between records: a grant's account and its grantee's can share one.
         newest = set(sorted(set().union(*matches), reverse=True)[:limit])
         for state, tables, own in zip(states, parts, matches, strict=True):
@@ -529,8 +529,8 @@ def _read(
 
 def _matching_sequences(
     tables: Tables, selection: Selection, numbers: range, limit: int | None, cited: int
-) -> Iterator[int]:
-    """Yields sequence numbers of an account's selected charges, including the newest `limit`.
+) -> set[int]:
+    """Returns sequence numbers of an account's selected charges, including the newest `limit`.
 
     Each value of the most selective filter is one range of an index, in order of sequence.
     """
@@ -544,18 +544,38 @@ def _matching_sequences(
     where, values = _conditions(tables, selection, but=None if cited else dimension)
     if cited:
         column, wanted, where = "cited", [cited], f"{where} AND cited != 0"
-    first = _sums.next_sequence(tables, _clamp(selection.from_ns))
-    end = _sums.next_sequence(tables, _clamp(selection.to_ns))
-    bounds = max(first, _clamp(numbers.start)), min(end, _clamp(numbers.stop))
     query = (
         f"SELECT DISTINCT sequence FROM charge INDEXED BY charge_by_{column} "  # noqa: S608
         f"WHERE account = ? AND {column} = ? AND sequence >= ? AND sequence < ? AND {where} "
         "ORDER BY sequence DESC LIMIT ?"
     )
-    for each in map(tables.encode, wanted):
-        given = tables.key, each, *bounds, *values, limit or -1
-        for (sequence,) in tables.db.execute(query, given):
-            yield sequence
+    found = set[int]()
+    for bounds in _ranges_to_search(tables, selection, numbers):
+        for each in map(tables.encode, wanted):
+            given = tables.key, each, *bounds, *values, limit or -1
+            found.update(sequence for (sequence,) in tables.db.execute(query, given))
+        if limit and len(found) >= limit:
+            break
+    return found
+
+
+def _ranges_to_search(
+    tables: Tables, selection: Selection, numbers: range
+) -> Iterator[tuple[int, int]]:
+    """Yields ranges of sequence numbers, newest first.
+
+    The file for bills has no index by customer, but its sums tell which days have a customer.
+    """
+    zone = tables.zone if tables.is_for_bills and selection.customers is not None else None
+    for day, *period in reversed([*_periods(tables, selection, zone)]):
+        first, end = (_sums.next_sequence(tables, each) for each in period)
+        first, end = max(first, _clamp(numbers.start)), min(end, _clamp(numbers.stop))
+        matches = (
+            tables.db.execute(f"SELECT 1 {source} LIMIT 1", values).fetchone()
+            for source, values in _source_clauses(tables, selection, (), period)
+        )
+        if first < end and (day is None or any(matches)):
+            yield first, end
 
 
 def _charge_from_rows(rows: list[tuple[Any, ...]], unit: UnitId, tables: Tables) -> Charge:

@@ -30,7 +30,7 @@ from tallystick.reading.history import AnyRecord, HistoryRecord
 from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements import _corrections, _sums
 from tallystick.statements._booking import Batch
-from tallystick.statements._tables import Tables, not_kept
+from tallystick.statements._tables import BILLS_VERSION, Tables, not_kept
 from tallystick.statements.statement import Columns, Statement, break_down, sum_up
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import (
@@ -45,7 +45,7 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
 _SCHEMA_VERSION: Final = 11
-# The same tables, but its readers need rows in `sponsored`, which are no longer written.
+# It also has the table `sponsored`, without which its readers fail instead of missing grants.
 _PREVIOUS_VERSION: Final = 8
 _SLIM_VERSION: Final = 9
 _MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0
@@ -195,7 +195,8 @@ class Projection:
             if version <= _PREVIOUS_VERSION:
                 with self._transaction():
                     self._upgrade()
-            self._rebook_returned_transfers()
+            if version != BILLS_VERSION:  # a running process of 0.9.0 can write any other file
+                self._rebook_returned_transfers()
         except (sqlite3.Error, OSError) as error:
             raise ConfigurationError(f"Failed to open {path}: {error}.") from error
 
@@ -257,6 +258,7 @@ class Projection:
                 )
             self._db.execute("UPDATE meta SET version = ?", (_SCHEMA_VERSION,))
         elif version == _PREVIOUS_VERSION:
+            self._db.execute("DROP TABLE sponsored")
             self._db.execute("UPDATE meta SET version = ?", (_SCHEMA_VERSION,))
         elif version < _PREVIOUS_VERSION:
             self._run("".join(f"DROP TABLE IF EXISTS {each};" for each in (*_TABLES, "counted")))
@@ -264,7 +266,6 @@ class Projection:
             self._db.execute("INSERT INTO meta VALUES (?, ?)", (_SCHEMA_VERSION, self._ledger_id))
 
     def _rebook_returned_transfers(self) -> None:
-        """Runs at each start, because an earlier release's `follow` may still write the file."""
         for account in self.accounts():
             with self.snapshot():
                 is_misbooked = _corrections.find_misbooked(Tables(self._db, account))

@@ -1,5 +1,6 @@
 """The slim file for bills agrees with the full cache, through restores and other writers."""
 
+import sqlite3
 from contextlib import contextmanager, nullcontext
 from dataclasses import asdict, replace
 from random import Random
@@ -13,7 +14,7 @@ from tests.client.statements.projections import ACME, BETA, BLOCKS, KEY, SMALL, 
 
 from tallystick.errors import ArchiveUnavailable, ConfigurationError
 from tallystick.reading.posting import Side
-from tallystick.statements import _slim, _sums, reports
+from tallystick.statements import _corrections, _slim, _sums, reports
 from tallystick.statements._booking import Batch
 from tallystick.statements._slim import Retention, SlimProjection
 from tallystick.statements.projection_sync import catch_up, compare, follow
@@ -81,6 +82,15 @@ class Node(FakeStream):
 
 def slim(path=":memory:", hold_retention_ns=HOUR_NS):
     return SlimProjection(path, LEDGER, Retention(None, "UTC", hold_retention_ns))
+
+
+def open_as_0_9(cache, opened):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_slim, "_CONVERT_FOR_BILLS", "")
+        old = cache.open(opened)
+    if not isinstance(old, SlimProjection):
+        old._run("UPDATE meta SET version = 8; CREATE TABLE sponsored (account)")
+    return old
 
 
 def sales(count=12):
@@ -161,7 +171,7 @@ def test_a_returned_transfer_is_not_revenue(tmp_path, cache, is_of_0_9, monkeypa
     calls.entries[-1] = replace(calls.entries[-1], data=data, effects=())
     refund = calls.refund(START_NS + 40 * DAY_NS, ACME, 30, number)
     opened = session(tmp_path, calls.entries)
-    with cache.open(opened) as kept:
+    with open_as_0_9(cache, opened) if is_of_0_9 else cache.open(opened) as kept:
         if is_of_0_9:
             monkeypatch.setattr(Batch, "_is_transfer", lambda *_: False)
         catch_up(opened.client, kept, [SHOP])
@@ -171,6 +181,10 @@ def test_a_returned_transfer_is_not_revenue(tmp_path, cache, is_of_0_9, monkeypa
         for selection, net in (sold, 9), (transferred, 70):
             for by in Dimension.MODEL, Dimension.CUSTOMER, Dimension.PROVIDER:
                 assert sum(reports.net_amounts(kept, selection, by).values()) == net
+    scans = []  # a running `follow` of 0.9.0 can still write a converted file, unless it is slim
+    monkeypatch.setattr(_corrections, "find_misbooked", scans.append)
+    cache.open(opened).close()
+    assert bool(scans) == (cache is Cache.FULL)
 
 
 @pytest.mark.thorough
@@ -458,10 +472,61 @@ def test_a_file_of_the_previous_schema_keeps_every_charge(tmp_path, monkeypatch)
         assert kept._db.execute("PRAGMA max_page_count").fetchone()[0] * 4_096 > 17e12
 
 
-def test_a_full_file_gets_a_version_that_earlier_releases_refuse(tmp_path):
-    with Projection(tmp_path / "full", LEDGER) as old:
-        catch_up(Node(sales().entries), old, [SHOP])
+@pytest.mark.parametrize(
+    ("cache", "outdated"),
+    [(Cache.FULL, ["sponsored"]), (Cache.SLIM, ["daily", "month", "customer_month"])],
+)
+def test_an_earlier_release_cannot_misread_a_converted_file(tmp_path, cache, outdated):
+    opened = session(tmp_path, sales().entries)
+    with open_as_0_9(cache, opened) as old:
+        catch_up(opened.client, old, [SHOP])
         expected = billed(old)
-        old._db.execute("UPDATE meta SET version = 8")
-    with Projection(tmp_path / "full", LEDGER) as kept:
-        assert (billed(kept), kept._schema_version() > 9) == (expected, True)
+        with cache.open(opened) as kept:
+            assert (billed(kept), kept._schema_version() > 9) == (expected, True)
+        for table in outdated:
+            with pytest.raises(sqlite3.OperationalError, match="no such table"):
+                old._db.execute(f"SELECT * FROM {table}")
+
+
+@pytest.mark.parametrize("cache", Cache)
+def test_sums_stay_exact_beyond_63_bits(tmp_path, cache, monkeypatch):
+    """With 57 bits in a row, 65 charges overflow as billions do with 32."""
+    sizes = {"_LIMB_BITS": 57, "_LIMB": 2**57, "_RECORDS_BETWEEN_CARRIES": 30}
+    for name, size in (sizes | {"MAX_UNSUMMED_ROWS": 9}).items():
+        monkeypatch.setattr(_sums, name, size)
+    calls, large = Calls(), 2**57 - 1
+    for number in range(150):
+        at_ns = START_NS + 5 * DAY_NS + 9 * number
+        calls.charge(at_ns, [ACME, BETA][number % 2], large, SMALL, used={INPUT: large})
+    with cache.open(session(tmp_path, [])) as kept:
+        kept.add(SHOP, OWNER, UNIT)
+        kept.book(SHOP, calls.entries, 0)
+        for by in Dimension:
+            found = reports.sums(kept, Selection([SHOP]), by).values()
+            totals = [(x.charges, x.charged, x.used[INPUT]) for x in found]
+            assert [*map(sum, zip(*totals, strict=True))] == [150, 150 * large, 150 * large]
+
+
+@pytest.mark.parametrize("batch", [1, 999])
+def test_a_customers_charges_are_searched_only_on_its_days(batch, monkeypatch):
+    monkeypatch.setattr(_sums, "MAX_UNSUMMED_ROWS", 1)
+
+    def steps(others):
+        calls, counted = Calls(), []
+        own = [calls.charge(START_NS + day * DAY_NS, ACME, 1, SMALL) for day in (3, 4)]
+        for number in range(others):
+            calls.charge(START_NS + 5 * DAY_NS + 9 * number, BETA, 1, SMALL)
+        own.append(calls.charge(START_NS + 6 * DAY_NS, ACME, 1, SMALL))
+        with slim() as kept, monkeypatch.context() as patch:
+            kept.add(SHOP, OWNER, UNIT)
+            kept.book(SHOP, calls.entries[:-2], 0)
+            patch.setattr(_sums, "MAX_UNSUMMED_ROWS", batch)
+            kept.book(SHOP, calls.entries, 0)
+            kept._db.set_progress_handler(lambda: counted.append(1), 1)
+            for before, expected in (None, [own[2], own[1]]), (own[1], [own[0]]):
+                acme = Selection([SHOP], customers=[ACME])
+                page = reports.charges(kept, acme, before=before, limit=2)
+                assert [each.sequence for each in page] == expected
+        return len(counted)
+
+    assert steps(100) < steps(5) + 95
