@@ -21,7 +21,7 @@ from tallystick_demo.economy.model_prices import (
 from tallystick_demo.economy.netting import forwarded_requests
 from tallystick_demo.economy.rate_cards import LEAD_NS, max_price_nano, set_times
 from tallystick_demo.economy.request_plan import DAY_MS, PaymentMethod, Plan, Role, make_plan
-from tallystick_demo.economy.simulated_day import Day, format_time_of_day
+from tallystick_demo.economy.simulated_day import Day
 from tallystick_demo.economy.vouchers import commitment_hash
 from tallystick_ledger.ids import NS_PER_S
 
@@ -189,7 +189,6 @@ def test_simulated_day_maps_to_real_timestamps() -> None:
     # The usage occurred on the previous day, at the traces' own time.
     assert PRICES_AT_NS - day.occurred_at_ns(0) == 86_400 * NS_PER_S
     assert day.occurred_at_ns(1_500) - day.occurred_at_ns(0) == 1_500_000_000
-    assert format_time_of_day(DAY_MS // 2 + 61_000) == "12:01"
 
 
 def test_every_fourth_request_creates_a_debt_to_another_provider(plan: Plan) -> None:

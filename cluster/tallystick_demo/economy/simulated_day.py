@@ -43,9 +43,3 @@ async def wait_until(at_ns: int) -> None:
     left_ns = at_ns - time.time_ns()
     if left_ns > 0:
         await asyncio.sleep(left_ns / NS_PER_S)
-
-
-def format_time_of_day(day_ms: int) -> str:
-    """Formats a time of the simulated day as HH:MM."""
-    minutes = day_ms // 60_000
-    return f"{minutes // 60:02}:{minutes % 60:02}"

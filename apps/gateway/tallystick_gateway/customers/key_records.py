@@ -3,8 +3,6 @@
 from tallystick.building.draft import build
 from tallystick_ledger.ids import NO_ID, LedgerId, PrincipalId, PublicKey, Signature, UnitId, ZoneId
 from tallystick_ledger.records import (
-    Account,
-    AccountOperation,
     Delegate,
     Key,
     KeyOperation,
@@ -24,10 +22,6 @@ from tallystick_ledger.signing.keys import (
 )
 from tallystick_ledger.state_rows import LimitRow
 from tallystick_ledger.time_zones import zone_id
-
-
-def open_account(unit: UnitId) -> Record:
-    return Account(AccountOperation.OPEN, unit)
 
 
 def consent(key: SigningKey, ledger: LedgerId, principal: PrincipalId) -> bytes:
