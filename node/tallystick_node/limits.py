@@ -166,6 +166,8 @@ LOG_TIME_AHEAD_NS: Final = 5_000_000_000
 RECENT_ALARM_S: Final = 600.0
 # The repeat interval for alarms about ongoing conditions.
 LASTING_ALARM_S: Final = 60.0
+# How soon a leader repeats a failed transfer to a fit peer, after a node recovery.
+TRANSFER_RETRY_S: Final = 15.0
 # A peer of another restore epoch counts as gone after this long. It redials every second, but each
 # of its dead addresses can take `STREAM_OPEN_TIMEOUT_S` first.
 OTHER_EPOCH_GONE_S: Final = 20.0
@@ -284,11 +286,18 @@ MAX_PREFETCHES: Final = 8_192
 MAX_PRINCIPAL_PREFETCHES: Final = 256
 # The share of the free disk space that excerpts of cited epochs may take.
 EXCERPT_DISK_SHARE: Final = 0.1
+MAX_EXCERPT_BYTES: Final = 64 * _MIB
+# How long an excerpt stays if no block cites it. A voter confirms a record for half of that time
+# before it reads the record again.
+UNCITED_EXCERPT_S: Final = 240.0
 # The default pause between a node's checks of the archive, and the writer's interval.
 ARCHIVE_POLL_S: Final = 20.0
 # How long a client's read waits for the archive, and how many do so at once in each thread pool.
 ARCHIVE_WAIT_S: Final = 3.0
 ARCHIVE_READERS: Final = 4
+# A node that catches up must read citations faster than the voters prefetch them.
+CITATION_READERS: Final = 4 * ARCHIVE_READERS
+MAX_CITATION_READS: Final = 256
 # How long an empty node waits for the archive's first response, before it starts without it.
 FIRST_NOTE_WAIT_S: Final = 15.0
 # Resent envelopes whose results are being read from the archive, or wait for their sender's retry.

@@ -54,15 +54,14 @@ def cited_before(block: bytes, before: int) -> list[int]:
     return [each for each in memoryview(cited_sequences(block)).cast("Q") if each < before]
 
 
-def keep_citations(store: Store, block: bytes, before: int) -> None:
-    """Stores citations, so that a block can be applied without the records before `before`."""
-    if numbers := cited_before(block, before):
-        try:
-            citations = _read_cited(store, numbers, store.cited_row)
-        except HistoryLostError:
-            excerpted = store.old_log().excerpted_citation
-            citations = _read_cited(store, numbers, lambda x: store.cited_row(x) or excerpted(x))
-        store.write_cited_rows(citations, block_header(block).timestamp_ns)
+def keep_citations(store: Store, numbers: Sequence[int], block_ns: int) -> None:
+    """Stores citations, so that the block with this timestamp can be applied without old log."""
+    try:
+        citations = _read_cited(store, numbers, store.cited_row)
+    except HistoryLostError:
+        excerpted = store.old_log().excerpted_citation
+        citations = _read_cited(store, numbers, lambda x: store.cited_row(x) or excerpted(x))
+    store.write_cited_rows(citations, block_ns)
 
 
 def keep_old_citations(
@@ -70,7 +69,8 @@ def keep_old_citations(
 ) -> None:
     """Stores what the entries in [low, high) cite before `store.first_local_sequence`."""
     for _, block in store.payloads(low, high):
-        keep_citations(store, block, store.first_local_sequence)
+        if numbers := cited_before(block, store.first_local_sequence):
+            keep_citations(store, numbers, block_header(block).timestamp_ns)
         rest()
 
 

@@ -6,6 +6,7 @@ unreachable or the leader is faulty.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
@@ -15,7 +16,7 @@ from tallystick_node.applying.cited_payments import CitedRecord, cited_before, k
 from tallystick_node.archive_jobs import ArchiveJob
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.fatal_errors import exit_if_task_failed
-from tallystick_node.limits import REPAIR_FIRST_RETRY_S
+from tallystick_node.limits import CITATION_READERS, MAX_CITATION_READS, REPAIR_FIRST_RETRY_S
 from tallystick_node.storage import Store
 
 
@@ -31,16 +32,16 @@ class CitationFetcher:
     ) -> None:
         self._prefetched = prefetched
         self._store, self._alarm, self._step_down = store, alarm, step_down
-        self._for_append: asyncio.Task[None] | None = None
+        self._readers = asyncio.Semaphore(CITATION_READERS)
+        self._for_appends: dict[tuple[int, ...], asyncio.Task[None]] = {}
         self._for_apply: asyncio.Task[None] | None = None
 
     def has_citations(self, blocks: Iterable[bytes]) -> bool:
         """Stores what these blocks cite, or returns False and starts to copy it."""
         before = self._store.first_local_sequence
         lacking = [block for block in blocks if not self._keep_known(block, before)]
-        if lacking and (self._for_append is None or self._for_append.done()):
-            self._for_append = asyncio.create_task(self._copy_once(lacking, before))
-            self._for_append.add_done_callback(exit_if_task_failed)
+        for block in lacking:
+            self._start_copying(cited_before(block, before), block_header(block).timestamp_ns)
         return not lacking
 
     def fetch_for_apply(self, block: bytes, resume: Callable[[], None]) -> None:
@@ -49,7 +50,9 @@ class CitationFetcher:
         self._for_apply.add_done_callback(exit_if_task_failed)
 
     async def stop(self) -> None:
-        tasks = [task for task in (self._for_append, self._for_apply) if task is not None]
+        tasks = [
+            task for task in (*self._for_appends.values(), self._for_apply) if task is not None
+        ]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -67,21 +70,29 @@ class CitationFetcher:
             self._store.write_cited_rows(citations, block_header(block).timestamp_ns)
         return True
 
-    async def _copy_once(self, blocks: Sequence[bytes], before: int) -> None:
-        for block in blocks:
+    def _start_copying(self, numbers: Sequence[int], block_ns: int) -> None:
+        """Divides a block's citations among the readers, keeping neighbouring records together."""
+        tasks = self._for_appends = {x: y for x, y in self._for_appends.items() if not y.done()}
+        size = math.ceil(len(numbers) / CITATION_READERS)
+        for at in range(0, len(numbers), size):
+            share = tuple(numbers[at : at + size])
+            if share not in tasks and len(tasks) < MAX_CITATION_READS:
+                tasks[share] = asyncio.create_task(self._copy_once(share, block_ns))
+                tasks[share].add_done_callback(exit_if_task_failed)
+
+    async def _copy_once(self, numbers: Sequence[int], block_ns: int) -> None:
+        async with self._readers:
             try:
-                await ArchiveJob(partial(keep_citations, self._store, block, before)).run()
+                await ArchiveJob(partial(keep_citations, self._store, numbers, block_ns)).run()
             except DamagedLogError as error:
-                first = cited_before(block, before)[0]
-                self._alarm(f"a block cites record {first}, which this node lacks: {error}")
+                self._alarm(f"a block cites record {numbers[0]}, which this node lacks: {error}")
                 await asyncio.sleep(REPAIR_FIRST_RETRY_S)
-                return
 
     async def _copy_for_apply(self, block: bytes, resume: Callable[[], None]) -> None:
         sitting_out = asyncio.create_task(self._sit_out())
         try:
             while not self._keep_known(block, before := self._store.old_log().base.next_sequence):
-                await self._copy_once([block], before)
+                await self._copy_once(cited_before(block, before), block_header(block).timestamp_ns)
         finally:
             sitting_out.cancel()
         resume()

@@ -10,6 +10,7 @@ if all of this holds:
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 import structlog
@@ -20,6 +21,7 @@ from tallystick_node.archive.local_files import EpochFiles, Rest
 from tallystick_node.archive.old_log import ArchivedLog, first_local_epoch
 from tallystick_node.archive.signing import EpochSigner
 from tallystick_node.epochs.boundaries import SnapshotRows
+from tallystick_node.epochs.table_file import DamagedFileError
 from tallystick_node.storage import Store
 
 _log = structlog.get_logger(__name__)
@@ -62,7 +64,9 @@ class BaseMove:
         log = ArchivedLog.ending_with(files, summaries, kept, runs, is_restored=is_restored)
         return cls(store, signer, log, range(first_local, kept))
 
-    def finish(self, on_progress: Callable[[int, int], None], rest: Rest) -> None:
+    def finish(
+        self, keep_excerpts: Callable[[], None], on_progress: Callable[[int, int], None], rest: Rest
+    ) -> None:
         """Moves the base, once its files are local and `store.first_local_sequence` has risen.
 
         All blocks that the node accepted before that must be in the store, or discarded.
@@ -70,6 +74,8 @@ class BaseMove:
         store, log = self.store, self.log
         if self.leaving:
             self._keep_citations(rest)
+            with suppress(DamagedFileError, OSError):  # each round reports it
+                keep_excerpts()
         tree = log.snapshot_rows(SnapshotRows.TREE)
         for done, (path, name) in enumerate(log.epoch_files(self.leaving.start, self.leaving.stop)):
             log.files.read_back(path, name, rest)

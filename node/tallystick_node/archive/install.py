@@ -23,6 +23,7 @@ from tallystick_node.epochs.notes import SignedEpoch, read_signed
 from tallystick_node.epochs.signed_chain import SignedChain, newest_signed_chain
 from tallystick_node.epochs.table_file import DamagedFileError
 from tallystick_node.errors import ArchiveUnavailableError
+from tallystick_node.limits import CORRECTABLE_LOG_DAYS
 from tallystick_node.object_store.storage import Storage
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import Store
@@ -144,6 +145,11 @@ def newest_snapshot(
     is_restored = bool(identity.restorations)
     log = ArchivedLog.ending_with(files, summaries, first, chain.runs, is_restored=is_restored)
     return Staged(log, chain.members)
+
+
+def kept_days(setting: int, *, is_agreed: bool) -> int:
+    """Returns the setting `keep_days`, or more until all nodes have agreed on short logs."""
+    return setting if is_agreed else max(setting, CORRECTABLE_LOG_DAYS)
 
 
 def first_copied_epoch(

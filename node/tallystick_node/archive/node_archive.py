@@ -7,7 +7,7 @@ It runs in rounds, on threads of its own (archive_jobs.py). A step that fails ra
 import asyncio
 import json
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TypeVar
@@ -19,6 +19,7 @@ from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node import limits
 from tallystick_node.applying.applied_rows import find_block_index
+from tallystick_node.applying.cited_payments import CitedRecord, read_first_cited_block
 from tallystick_node.archive.citations import CitationFetcher
 from tallystick_node.archive.copy_checks import CopyChecks
 from tallystick_node.archive.deletion import BaseMove, tidy
@@ -27,6 +28,7 @@ from tallystick_node.archive.install import (
     VerifiedNote,
     find_chain,
     install,
+    kept_days,
     may_join,
     newest_snapshot,
 )
@@ -41,6 +43,7 @@ from tallystick_node.environment import Environment
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.excerpts import KeptExcerpts
 from tallystick_node.epochs.lost_history import LostHistory
+from tallystick_node.epochs.table_file import DamagedFileError
 from tallystick_node.errors import ArchiveUnavailableError, WrongStoreError
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.metrics import NodeMetrics
@@ -82,7 +85,9 @@ class NodeArchive:
         self._files = files_of(config, always_waits=False)
         self._evidence = KeptEvidence(config.directory / DATABASE_DIRECTORY, identity)
         self._excerpts = KeptExcerpts(
-            config.directory / DATABASE_DIRECTORY, self._files.read_if_present
+            config.directory / DATABASE_DIRECTORY,
+            self._files.read_if_present,
+            environment.monotonic_s,
         )
         self.staged: Staged | None = None
         self._signed = self._seen_index = self._warned_epoch = 0
@@ -122,6 +127,7 @@ class NodeArchive:
         self.citations = CitationFetcher(
             self._store, prefetcher.records, self._alarm, replica.step_down
         )
+        prefetcher.read = self._read_for_prefetch
         replica.has_citations = self.citations.has_citations
         self._rounds = self._metrics.register_counter("archive_rounds")
         self._failures = self._metrics.register_counter("archive_failures")
@@ -146,9 +152,8 @@ class NodeArchive:
                 await self._run(self._look_after_copies)
             with self._reporting():
                 await self._round(history, members)
-            if self._prefetcher.is_needed:
-                with self._reporting():
-                    await self._run(self._keep_excerpts)
+            with self._reporting():
+                await self._run(self._keep_excerpts)
             with self._reporting():
                 await self._run(self._index_accounts)
             self._rounds.inc()
@@ -170,7 +175,7 @@ class NodeArchive:
     ) -> None:
         self._replica.short_logs.advance()  # a single node gets no probe responses
         if self._prefetcher.is_needed:
-            self._store.write_lost_ranges(await self._run(self._read_lost_ranges))
+            await self._run(lambda: self._store.write_lost_ranges(self._read_lost_ranges()))
         is_healthy = False
         with self._reporting():  # a node that is far behind needs the snapshot in any case
             await self._run(partial(self._sign, self._reads.applied_index))
@@ -192,7 +197,7 @@ class NodeArchive:
             if move.leaving and not await self._replica.settle(limits.SETTLE_S):
                 return
             progress = partial(self._report, "reading epochs back")
-            await self._run(partial(move.finish, progress, self._rest))
+            await self._run(partial(move.finish, self._keep_excerpts, progress, self._rest))
             await self._run(self._look_after_copies)
 
     # -- on the archive's thread -------------------------------------------------------------------
@@ -225,15 +230,22 @@ class NodeArchive:
             return []
         return lost.record_ranges(Epochs(self._files.read, self.signer.summaries))
 
-    def _keep_excerpts(self) -> None:
-        cited = [sequence for sequence, _ in self._store.numbered_rows(CITED_PREFIX)]
-        self._excerpts.update(self.signer.summaries, cited, self._rest)
+    def _read_for_prefetch(self, sequences: Sequence[int]) -> dict[int, CitedRecord]:
+        if sequences[0] >= self._store.first_local_sequence:
+            return read_first_cited_block(self._store, sequences)
+        try:
+            return self._excerpts.read([*self.signer.summaries], sequences)[0]
+        except DamagedFileError as error:
+            raise ArchiveUnavailableError(f"the archive's {error}") from error
 
-    def _keep_days(self) -> int:
-        """Returns the setting, or more until the nodes agree. An empty node deletes nothing."""
-        if self._store.short_log_stage is ShortLogStage.AGREED or not self._store.last_index:
-            return self._settings.keep_days
-        return max(self._settings.keep_days, limits.CORRECTABLE_LOG_DAYS)
+    def _keep_excerpts(self) -> None:
+        if self._store.short_log_stage is ShortLogStage.AGREED:
+            cited = (sequence for sequence, _ in self._store.numbered_rows(CITED_PREFIX))
+            self._excerpts.update(self.signer.summaries, cited, self._rest)
+
+    def _keep_days(self, *, is_archive_agreed: bool = False) -> int:
+        is_agreed = is_archive_agreed or self._store.short_log_stage is ShortLogStage.AGREED
+        return kept_days(self._settings.keep_days, is_agreed=is_agreed)
 
     def _read_note(self, known: History, log_time_ns: int) -> VerifiedNote | None:
         """Returns the archive's note if the node has verified its epoch, or may stage it."""
@@ -266,7 +278,8 @@ class NodeArchive:
             return
         if not (may_join(chain, self._identity) or has_leader_deleted):
             return
-        keep_days, now_ns = self._keep_days(), self._environment.clock_ns()
+        keep_days = self._keep_days(is_archive_agreed=chain.signed.allows_short_logs)
+        now_ns = self._environment.clock_ns()
         staged = newest_snapshot(self._files, chain, self._identity, keep_days, now_ns)
         base = staged.log.base
         has_entry = partial(self._store.has_entry, base.index, staged.log.runs[-1][1])
@@ -275,7 +288,7 @@ class NodeArchive:
             progress = partial(self._report, "reading epochs back")
             staged.check_discarded_log(self._store, progress, self._rest)
             if keep_days < limits.CORRECTABLE_LOG_DAYS:
-                self._store.advance_short_log_stage(ShortLogStage.PREPARED)
+                self._store.advance_short_log_stage(ShortLogStage.AGREED)
             self.staged = None if has_entry() else staged  # the leader may have been faster
 
     def _prepare_move(self, note: VerifiedNote, members: Membership) -> BaseMove | None:

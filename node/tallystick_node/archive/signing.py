@@ -27,7 +27,7 @@ from tallystick_node.errors import ArchiveUnavailableError, NodeError
 from tallystick_node.limits import SEALED_AT_ONCE_BYTES
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import LogEntry, Store
-from tallystick_node.storage.archive_rows import EPOCH_PREFIX
+from tallystick_node.storage.archive_rows import EPOCH_PREFIX, ShortLogStage
 
 _ROW: Final = struct.Struct("<88s32sQQ")
 _log = structlog.get_logger(__name__)
@@ -88,7 +88,8 @@ class EpochSigner:
         if epoch is None:
             return b"", last
         note = sign_epoch(self._identity, number, epoch.summary, epoch.root, epoch.index, self.runs)
-        return replace(note, unanimous=unanimous).encode(), last
+        is_agreed = self._store.short_log_stage is ShortLogStage.AGREED
+        return replace(note, unanimous=unanimous, allows_short_logs=is_agreed).encode(), last
 
     def catch_up(
         self, applied_index: int, archived: int, on_progress: Callable[[int, int], None], rest: Rest

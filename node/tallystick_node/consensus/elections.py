@@ -102,6 +102,8 @@ def may_process(stale_guard: StaleReplicaGuard, frame: FrameInfo, log_end: LogEn
         return stale_guard.may_vote(frame.term, asked)
     if frame.msg_type == RaftMessageType.TIMEOUT_NOW:
         return stale_guard.may_vote(frame.term + 1, log_end)
+    if frame.msg_type == RaftMessageType.HEARTBEAT and frame.commit > log_end[1]:
+        return False  # an honest leader, which remembers the log that this node has lost
     return frame.msg_type not in LEADER_MESSAGES or stale_guard.may_follow(frame.term)
 
 

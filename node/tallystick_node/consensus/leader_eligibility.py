@@ -57,6 +57,7 @@ from tallystick_node.limits import (
     LISTEN_NS,
     LOG_TIME_AHEAD_NS,
     ROUNDS_TO_KEEP_UP,
+    TRANSFER_RETRY_S,
     VITALS_INTERVAL_S,
     VITALS_TIMEOUT_S,
     VITALS_VALID_NS,
@@ -191,6 +192,7 @@ class LeaderEligibility:
         self._last_index = 0
         self._rounds_kept_up: dict[int, int] = {}
         self._removal_tracker: RemovalTracker | None = None
+        self._recovered_in_term: dict[int, int] = {}
         self._removed_by: set[int] = set()
         self._unknown_to: set[int] = set()
         self._yielded_s = -LASTING_ALARM_S
@@ -295,8 +297,12 @@ class LeaderEligibility:
         replicate that change to it, so a leader transfers leadership.
         """
         self._unknown_to.add(peer)
+        self._yield_for(peer, LASTING_ALARM_S)
+
+    def _yield_for(self, peer: int, interval_s: float) -> None:
+        """Lets another leader serve `peer`. Rate-limited, because each attempt delays payments."""
         now_s = self._monotonic_s()
-        if self._consensus.role is Role.LEADER and now_s - self._yielded_s >= LASTING_ALARM_S:
+        if self._consensus.role is Role.LEADER and now_s - self._yielded_s >= interval_s:
             self._yielded_s = now_s
             self._act(lambda: self._transfer_leadership(avoid=peer))
 
@@ -347,8 +353,11 @@ class LeaderEligibility:
         """Transfers leadership because `peer` lost its directory, including entries that it had
         acknowledged.
 
-        A leader never resends entries below a peer's match index, but the next leader does.
+        A leader never resends entries below a peer's match index, but the next leader does. A
+        transfer can fail, so `compare_logs` repeats it.
         """
+        if self._consensus.match_index(peer):
+            self._recovered_in_term[peer] = self._consensus.term
         self._act(lambda: self._transfer_leadership(avoid=peer))
 
     def yield_if_clock_slow(self, id_time_ns: int) -> bool:
@@ -501,7 +510,10 @@ class LeaderEligibility:
             self._stale_guard.record_response(
                 peer, probe.term, log_end, members - {self._raft_id}, removed
             )
-        if probe.last_index < acknowledged and probe.term <= self._consensus.term:
+        if self._recovered_in_term.get(peer) == self._consensus.term:
+            has_fit_successor = self._consensus.fit_peers & self._other_voters
+            self._yield_for(peer, TRANSFER_RETRY_S if has_fit_successor else LASTING_ALARM_S)
+        elif probe.last_index < acknowledged and probe.term <= self._consensus.term:
             detail = (
                 f"node {peer} acknowledged the log up to index {acknowledged} but has it only up "
                 f"to {probe.last_index}: it was restored from an older copy, or its disk loses "

@@ -1,26 +1,33 @@
-"""Excerpts: the byte ranges of an epoch file from which a cited record is read.
+"""Excerpts: the table and the chunks of an epoch file from which a cited record is read.
 
 A block cannot be replayed without the records that it cites, so a lost epoch would make later log
-unusable. Nodes therefore keep excerpts of the deleted epochs that their log cites, and a repair
-copies them into the archive. They are verified against the epoch's name, like the file itself.
+unusable. A node therefore stores excerpts before it confirms a prefetch of a deleted record, and
+before it deletes a cited epoch. A repair copies them into the archive.
+
+Each excerpt is uncompressed and named by its hash, because a rebuilt epoch may have other offsets.
 """
 
+import hashlib
 import io
 import shutil
-from collections.abc import Callable, Collection, Sequence
+import threading
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
-from tallystick_node.applying.cited_payments import read_first_cited_block
+from tallystick_node.applying.cited_payments import CitedRecord, read_first_cited_block
 from tallystick_node.epochs.boundaries import Summary
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.table_file import DamagedFileError, ReadRange, TableFile
-from tallystick_node.limits import EXCERPT_DISK_SHARE
+from tallystick_node.limits import EXCERPT_DISK_SHARE, MAX_EXCERPT_BYTES, UNCITED_EXCERPT_S
 from tallystick_node.object_store.storage import DirectoryStorage
 
 _SUFFIX: Final = ".excerpt"
+
+_Load = Callable[[str, bytes, bytes], bytes]
+"""Returns a verified excerpt, given its file's path and name, and its own hash."""
 
 
 def excerpted_file(path: str) -> str:
@@ -28,90 +35,123 @@ def excerpted_file(path: str) -> str:
     return path.rsplit(".", 2)[0] if path.endswith(_SUFFIX) else ""
 
 
+def read_excerpt(read: ReadRange, path: str) -> bytes | None:
+    """Returns an excerpt, or None if it is missing or corrupt."""
+    with suppress(FileNotFoundError):
+        content = read(path, 0, MAX_EXCERPT_BYTES)
+        if path == _excerpt_path(excerpted_file(path), hashlib.sha256(content).digest()):
+            return content
+    return None
+
+
 def read_citation(read: ReadRange, summaries: Sequence[Summary], sequence: int) -> bytes | None:
     """Returns a record's citation from a storage's excerpts, or None if they lack it."""
     if summaries and sequence < summaries[-1].next_sequence:
         with suppress(DamagedFileError):
-            return _cite(partial(_read_excerpt, read), summaries, sequence)[0]
+            epochs = _ExcerptedEpochs(read, summaries, partial(_load_stored, read))
+            return read_first_cited_block(epochs, [sequence])[sequence].citation
     return None
 
 
 class KeptExcerpts:
-    """A node's excerpts, in `db/epochs`. Use on one thread."""
+    """A node's excerpts, in `db/epochs`. Thread-safe, but only one thread may call `update`."""
 
-    def __init__(self, directory: Path, read_archive: ReadRange) -> None:
+    def __init__(
+        self, directory: Path, read_archive: ReadRange, monotonic_s: Callable[[], float]
+    ) -> None:
         self._local, self._read_archive = DirectoryStorage(directory), read_archive
-        self._sizes: dict[int, dict[str, int]] = {}  # of each cited record's excerpts, by path
+        self._monotonic_s, self._lock = monotonic_s, threading.Lock()
+        self._paths: dict[int, set[str]] = {}  # each cited record's excerpts
+        self._sizes = {
+            f"epochs/{file.name}": file.stat().st_size
+            for file in directory.glob(f"epochs/*{_SUFFIX}")
+        }
+        self._used_s = dict.fromkeys(self._sizes, monotonic_s())
+
+    def read(
+        self, summaries: Sequence[Summary], sequences: Sequence[int]
+    ) -> tuple[dict[int, CitedRecord], set[str]]:
+        """Returns `read_first_cited_block` and its excerpts, which it stores if there is room."""
+        paths, original = set(), cache(partial(TableFile, self._read_archive))
+
+        def load(file: str, name: bytes, digest: bytes) -> bytes:
+            paths.add(path := _excerpt_path(file, digest))
+            with self._lock:
+                self._used_s[path] = self._monotonic_s()
+            if (content := read_excerpt(self._local.read_range, path)) is None:
+                try:
+                    content = original(file, name).part(digest)
+                except DamagedFileError:
+                    content = _load_stored(self._read_archive, file, name, digest)
+                self._store(path, content)
+            return content
+
+        epochs = _ExcerptedEpochs(self._read_archive, summaries, load)
+        return read_first_cited_block(epochs, sequences), paths
 
     def update(
-        self, summaries: Sequence[Summary], cited: Collection[int], rest: Callable[[], None]
+        self, summaries: Sequence[Summary], cited: Iterable[int], rest: Callable[[], None]
     ) -> None:
-        """Copies the excerpts of the `cited` records, and removes all others.
+        """Copies the excerpts of the `cited` records, and removes others that are no longer used.
 
         Raises:
             DamagedFileError, ArchiveUnavailableError: The archive cannot supply an excerpt.
             OSError: An excerpt cannot be written, or the excerpts take too much of the disk.
         """
-        known = self._sizes
-        self._sizes = {each: known[each] for each in cited if each in known}
-        needed = {path: size for sizes in self._sizes.values() for path, size in sizes.items()}
-        free_bytes = shutil.disk_usage(self._local.path).free
-        room = free_bytes * EXCERPT_DISK_SHARE - sum(needed.values())
-        for sequence in (each for each in cited if each not in known):
-            if room < 0:
-                break
-            self._sizes[sequence] = sizes = self._copy(summaries, sequence)
-            room -= sum(size for path, size in sizes.items() if path not in needed)
-            needed |= sizes
-            rest()
-        if self._sizes != known:
-            for file in self._local.path.glob(f"epochs/*{_SUFFIX}"):
-                if f"epochs/{file.name}" not in needed:
-                    file.unlink()
-        if room < 0:
-            raise OSError("the disk has no room for a copy of each corrected payment")
+        unused_s, damage = self._monotonic_s() - UNCITED_EXCERPT_S, None
+        self._paths = {each: self._paths.get(each, set()) for each in cited}
+        has_room = True
+        for sequence, paths in self._paths.items():
+            if not paths or (has_room and not paths <= self._sizes.keys()):
+                try:
+                    paths.update(self.read(summaries, [sequence])[1])
+                except DamagedFileError as error:  # the other records still need their excerpts
+                    damage = error
+                has_room &= paths <= self._sizes.keys()
+                rest()
+        for path in {*self._used_s}.difference(*self._paths.values()):
+            with self._lock:
+                if self._used_s[path] < unused_s:
+                    (self._local.path / path).unlink(missing_ok=True)
+                    self._sizes.pop(path, None)
+                    del self._used_s[path]
+        if damage or not has_room:
+            raise damage or OSError("the disk has no room for a copy of each corrected payment")
 
-    def _copy(self, summaries: Sequence[Summary], sequence: int) -> dict[str, int]:
-        try:
-            _, found = _cite(partial(_read_excerpt, self._local.read_range), summaries, sequence)
-        except DamagedFileError:
-            try:
-                _, found = _cite(self._read_archive, summaries, sequence)
-            except DamagedFileError:
-                _, found = _cite(partial(_read_excerpt, self._read_archive), summaries, sequence)
-            for path, content in found.items():
+    def _store(self, path: str, content: bytes) -> None:
+        room = shutil.disk_usage(self._local.path).free * EXCERPT_DISK_SHARE
+        with self._lock:
+            if sum(self._sizes.values()) < room:
                 self._local.put_file(path, io.BytesIO(content))
-        return {path: len(content) for path, content in found.items()}
+                self._sizes[path] = len(content)
 
 
-class _UncachedFile(TableFile):
+class _ExcerptedFile(TableFile):
+    def __init__(self, read: ReadRange, load: _Load, path: str, name: bytes) -> None:
+        self._load = partial(load, path, name)
+        super().__init__(read, path, name)
+
+    def _read_table(self) -> tuple[bytes, bytes]:
+        return self._load(self.name), b""
+
+    def _checked(self, places: bytes) -> bytes:
+        return places
+
     def _chunk(self, number: int) -> tuple[list[bytes], list[bytes]]:
-        return self._parse(*self._read_chunks([number]))
+        return self._parse(self._load(self._content(number)[1]))
 
 
-class _UncachedEpochs(Epochs):
-    def file(self, number: int) -> TableFile:
-        return _UncachedFile(self.read, *self.path(number))
+class _ExcerptedEpochs(Epochs):
+    def __init__(self, read: ReadRange, summaries: Sequence[Summary], load: _Load) -> None:
+        super().__init__(read, summaries)
+        self._open = cache(partial(_ExcerptedFile, read, load))
 
 
-def _cite(
-    read: ReadRange, summaries: Sequence[Summary], sequence: int
-) -> tuple[bytes, dict[str, bytes]]:
-    """Returns a record's verified citation, and the excerpts that it was read from, by path."""
-    excerpts: dict[str, bytes] = {}
-
-    def record(path: str, offset: int, size: int) -> bytes:
-        if (name := _excerpt_path(path, offset)) not in excerpts:
-            excerpts[name] = read(path, offset, size)
-        return excerpts[name]
-
-    records = read_first_cited_block(_UncachedEpochs(record, summaries), [sequence])
-    return records[sequence].citation, excerpts
+def _excerpt_path(file: str, digest: bytes) -> str:
+    return f"{file}.{digest.hex()}{_SUFFIX}"
 
 
-def _excerpt_path(path: str, offset: int) -> str:
-    return f"{path}.{offset}{_SUFFIX}"
-
-
-def _read_excerpt(read: ReadRange, path: str, offset: int, size: int) -> bytes:
-    return read(_excerpt_path(path, offset), 0, size)
+def _load_stored(read: ReadRange, file: str, _name: bytes, digest: bytes) -> bytes:
+    if (content := read_excerpt(read, _excerpt_path(file, digest))) is None:
+        raise DamagedFileError(file, "missing or corrupt")
+    return content

@@ -63,11 +63,13 @@ class SignedEpoch:
     """An epoch note with its runs, as in `signed.json`. Do not trust it before calling `verify`.
 
     `unanimous` is an earlier or the same note that all voters of its time have signed.
+    `allows_short_logs` is the signers' unsigned report of that agreement (peers/short_logs.py).
     """
 
     note: Note
     runs: Runs
     unanimous: Note | None = None
+    allows_short_logs: bool = False
 
     @property
     def number(self) -> int:
@@ -97,7 +99,8 @@ class SignedEpoch:
     def encode(self) -> bytes:
         unanimous = self.unanimous and self.unanimous.encode()
         content = {"note": self.note.encode(), "runs": self.runs, "unanimous": unanimous}
-        return json.dumps(content, ensure_ascii=False).encode() + b"\n"
+        agreed = {"short_logs": True} if self.allows_short_logs else {}
+        return json.dumps(content | agreed, ensure_ascii=False).encode() + b"\n"
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
@@ -109,7 +112,8 @@ class SignedEpoch:
             if _parse(note).runs_hash != _hash(runs):
                 raise ProofError("its Raft terms do not match the signed hash")
             unanimous = content.get("unanimous")
-            return cls(note, runs, None if unanimous is None else Note.parse(str(unanimous)))
+            unanimous = None if unanimous is None else Note.parse(str(unanimous))
+            return cls(note, runs, unanimous, content.get("short_logs") is True)
         except (ValueError, LookupError, TypeError, RecursionError, struct.error) as error:
             raise ProofError(f"invalid epoch note: {error}") from error
 

@@ -166,6 +166,13 @@ class TableFile:
         places = [*_PLACE.iter_unpack(self._places)]
         yield from map(len, self._read_chunks(sorted(range(len(places)), key=places.__getitem__)))
 
+    def part(self, digest: bytes) -> bytes:
+        """Returns the table or the uncompressed chunk with this hash, bypassing the cache."""
+        if digest == self.name:
+            return self._table
+        number = next(x for x in range(len(self._firsts)) if self._content(x)[1] == digest)
+        return next(self._read_chunks([number]))
+
     def _chunks_of(self, family: int) -> range:
         return range(*(bisect_left(self._firsts, bytes([x])) for x in (family, family + 1)))
 

@@ -7,7 +7,9 @@ therefore report a `ShortLogStage` in their health probes, and advance in two ph
 2. A node *agrees* once all members have prepared, so that none can return to an earlier release.
    A node that joins later can also follow a majority.
 
-Both stages are stored and permanent, so an unreachable voter does not stop later deletion.
+Both stages are stored and permanent, so an unreachable voter does not stop later deletion. An empty
+or restored node copies its log before it has peers, so it learns of the agreement from the
+archive's note.
 """
 
 from collections.abc import Callable

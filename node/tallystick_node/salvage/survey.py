@@ -130,10 +130,9 @@ class Survey:
         """Makes the declaration name exactly the lost files, with the next commit."""
         if self.lost != self.declared:
             self.files.write(LOST_FILE, self.lost.encode())
-        for path in {*self.files.names()} - self.files.listed:
+        for path in self.files.names():
             if self.lost.covers(excerpted_file(path)):  # later blocks may cite it
-                with self.files.open(path) as excerpt:
-                    self.files.put_file(path, excerpt)
+                self.files.keep(path)
 
 
 def has_backup_files(storage: Storage) -> bool:

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import IO
 
+from tallystick_node.epochs.excerpts import excerpted_file, read_excerpt
 from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.object_store.storage import (
     CONTENTS_FILE,
@@ -65,6 +66,10 @@ class SurvivingFiles(DirectoryStorage):
         self._scratch.put_file(name, file)
         self._take(name, self._scratch)
 
+    def keep(self, path: str) -> None:
+        """Adds a file to the next commit, if it is read from a copy."""
+        self._take(path, self._source(path))
+
     def find_intact(self, path: str, name: bytes) -> bool:
         """Returns whether any source has an epoch's file intact, and reads it there from now on."""
         if path not in self._is_intact:
@@ -109,6 +114,9 @@ class SurvivingFiles(DirectoryStorage):
                 self.original.put_file(path, file)
 
     def _source(self, path: str) -> Storage:
+        if excerpted_file(path):
+            intact = (x for x in (self.original, *self.copies) if read_excerpt(x.read_range, path))
+            return next(intact, self.original)
         return self._sources.get(path, self.original)
 
     def _take(self, path: str, source: Storage) -> None:

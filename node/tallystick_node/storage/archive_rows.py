@@ -117,7 +117,8 @@ class ArchiveRows:
 
     def write_lost_ranges(self, ranges: list[tuple[int, int]]) -> None:
         if ranges != self.lost_ranges:
-            self._write_rows({_LOST_KEY: b"".join(_RANGE.pack(*each) for each in ranges)})
+            row = b"".join(_RANGE.pack(*each) for each in ranges)
+            self._write_rows({_LOST_KEY: row}, sync=True)  # a final refusal relies on it
             self.lost_ranges = [*ranges]
 
     def stored_base(self) -> Base | None:
@@ -163,7 +164,7 @@ class ArchiveRows:
         """Writes rows, which the next sync of the log makes durable."""
         self._write_rows({prefix + index_key(number): row for number, row in rows.items()})
 
-    def _write_rows(self, rows: Mapping[bytes, bytes | None]) -> None:
+    def _write_rows(self, rows: Mapping[bytes, bytes | None], *, sync: bool = False) -> None:
         try:
             batch = self._database.batch()
             for key, row in rows.items():
@@ -172,6 +173,8 @@ class ArchiveRows:
                 else:
                     batch.put(key, row)
             self._database.write(batch)
+            if sync:
+                self._database.sync()
         except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("archive: write", error)
 

@@ -13,7 +13,8 @@ If recent history was declared lost, the local log starts after the gap, and so 
 If nodes may have short logs, the client also retries until the voters have prefetched each cited
 record that is older than a day (writing/prefetch.py). A leader that has deleted the horizon's epoch
 takes that epoch's start, and judges the records in it by their prefetched times, so all leaders
-refuse the same envelopes. Only the records that were declared lost are then refused as lost.
+refuse the same envelopes. A record that was declared lost is refused finally only once a majority
+knows of the loss.
 """
 
 import asyncio
@@ -88,9 +89,11 @@ class OldCorrections:
         horizon = self._find_horizon() if is_current else _ALL
         recent = self._find_first_recent() if self.prefetcher.is_needed else 0
         cited, found = _all_citations(submission, admission), Refusals()
-        if any(each < recent or self._is_too_late(each, horizon) for each in cited):
+        is_lost = self.prefetcher.is_lost
+        if any(x < recent or self._is_too_late(x, horizon) or is_lost(x) for x in cited):
+            submission.cites_old_records = True
             found = self._judge_envelopes(submission, admission, horizon, recent)
-        if not found:
+        if not found and submission.reply not in self._passed:
             self._passed[submission.reply] = cited
             submission.reply.add_done_callback(self._passed.pop)
         return found
@@ -102,6 +105,12 @@ class OldCorrections:
         for number, envelope in _accepted(admission, position):
             cited = _citations(envelope)
             late = next((at for at, x in cited.items() if self._is_too_late(x, horizon)), None)
+            lost = next((at for at, x in cited.items() if self.prefetcher.is_lost(x)), None)
+            # Another leader may order a recent record's correction without asking the voters.
+            if late is None and lost is not None and cited[lost] < recent:
+                late = (
+                    lost if self.prefetcher.is_loss_final(cited[lost], submission.payer) else None
+                )
             if late is not None:
                 is_final = (
                     horizon < _ALL
@@ -111,9 +120,11 @@ class OldCorrections:
                     and not any(self.kernel.admit([envelope], submission.admitted_ns).codes(0))
                 )
                 found[number] = _too_late(envelope, late) if is_final else _RETRY
+            elif lost is not None:
+                found[number] = _PREFETCHING
             elif old := [each for each in dict.fromkeys(cited.values()) if each < recent]:
                 # No block reads more than these. The oldest shows whether any is too late.
-                wanted = tuple(sorted({*old[:MAX_CITED_RECORDS], min(old)}))
+                wanted = sorted({*old[:MAX_CITED_RECORDS], min(old)})
                 if not self.prefetcher.is_ready(wanted, submission.payer):
                     found[number] = _PREFETCHING
         return found

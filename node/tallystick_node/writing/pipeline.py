@@ -374,12 +374,14 @@ class Pipeline:
             self._latest_valid_until_ns = max(
                 self._latest_valid_until_ns, admission.max_valid_until_ns(position)
             )
-        return not (extra_bytes and self._refuses_old_corrections(submission, admission))
+        return not (extra_bytes and self._refuses_old_corrections(submission))
 
-    def _refuses_old_corrections(self, submission: Submission, admission: Admission) -> bool:
+    def _refuses_old_corrections(self, submission: Submission) -> bool:
         """Returns whether a message corrects a record that is too old. If so, responds to it."""
-        check, is_current = self.old_corrections, self.proposer.may_propose
-        refusals = check.refusals(submission, admission, is_current=is_current) if check else {}
+        check, admission = self.old_corrections, submission.admission
+        if check is None or admission is None:
+            return False
+        refusals = check.refusals(submission, admission, is_current=self.proposer.may_propose)
         if refusals:
             build = partial(submit_others, submission, admission, refusals, self.submit)
             self._responder.respond_with(submission, build)
@@ -476,6 +478,8 @@ class Pipeline:
 
     def _propose(self, group: list[Submission]) -> bool:
         """Builds and proposes a block, and returns whether more blocks can be proposed."""
+        # A prefetch may have expired while its message was queued.
+        group = [x for x in group if not (x.cites_old_records and self._refuses_old_corrections(x))]
         if not group:
             return True
         started_s = self._loop.time()

@@ -26,6 +26,7 @@ class Submission:
         clock_jump_left_ms: How long the node will ignore the clock that a rejected id fits.
         upgrades_to: The rules version that it upgrades the ledger to, or 0.
         changes_members: Whether it contains a membership change.
+        cites_old_records: Whether it may be ordered only while a prefetch is valid.
         abandoned: Whether the client has disconnected, so that ordering can be skipped.
         on_executed: Called as soon as ``reply`` reports that all envelopes were executed, one event
             loop iteration before the callbacks of ``reply``.
@@ -48,6 +49,7 @@ class Submission:
     ordered_records: int = 0
     upgrades_to: int = 0
     changes_members: bool = False
+    cites_old_records: bool = False
     abandoned: bool = False
     on_executed: Callable[[], None] | None = None
 

@@ -2,6 +2,7 @@
 
 import shutil
 from collections import Counter
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -113,6 +114,10 @@ def test_a_refund_of_lost_history_is_refused_and_payments_go_on(site):
 
 def test_nodes_with_two_days_still_need_97_days_in_the_archive(site, monkeypatch):
     monkeypatch.setenv("TALLYSTICK_ARCHIVE__KEEP_DAYS", "2")
+    with running() as node:  # the next note reports the agreement
+        site.pay()
+        publish(node)
+    assert SignedEpoch.decode((ARCHIVE / "signed.json").read_bytes()).allows_short_logs
     path = next(ARCHIVE.glob("epochs/*04-*.epoch"))
     path.write_bytes(b"corrupt")
     shutil.rmtree(NODE)
@@ -125,6 +130,17 @@ def test_nodes_with_two_days_still_need_97_days_in_the_archive(site, monkeypatch
         with pytest.raises(CorrectionTooLate):
             client.payments.refund(site.payments[4], 1, deadline_s=60)
         client.payments.refund(site.payments[5], 1)
+
+
+def test_a_first_statement_works_with_two_days_and_no_archive(site, monkeypatch):
+    monkeypatch.setenv("TALLYSTICK_ARCHIVE__KEEP_DAYS", "2")
+    with running() as node:
+        until(lambda: node.store.base.first_local == 6, "deletion")
+        site.pay()
+        shutil.rmtree(ARCHIVE)
+        today = datetime.now(UTC).date()
+        period = f"--from {today} --to {today + timedelta(2)}"
+        run(f"statement -a {site.payer.hex()} {period} -k owner -p cluster")
 
 
 def test_log_that_cites_a_deleted_epoch_survives_the_loss_of_the_archive(site, monkeypatch):

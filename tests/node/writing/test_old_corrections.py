@@ -1,5 +1,6 @@
 """A leader whose peers may delete old log refuses corrections of old records."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -30,8 +31,10 @@ class Log:
     def __init__(self, rig: Rig, horizon: int) -> None:
         self.horizon, self.asked = horizon, []
         self.reads = SimpleNamespace(log_time_ns=rig.now_ns, next_sequence=10**6)
-        unused = SimpleNamespace(is_needed=False, is_too_late=lambda *_: False)
-        rig.pipeline.old_corrections = OldCorrections(rig.kernel, self, self.reads, unused)
+        self.prefetcher = SimpleNamespace(
+            is_needed=False, is_too_late=lambda *_: False, is_lost=lambda _: False
+        )
+        rig.pipeline.old_corrections = OldCorrections(rig.kernel, self, self.reads, self.prefetcher)
 
     def sequence_of_time(self, time_ns: int, _end: int) -> int:
         self.asked.append(time_ns)
@@ -131,6 +134,30 @@ async def test_copy_executed_during_verification_is_not_refused(rig: Rig, monkey
     assert codes(await rig.submit(envelope, "c2")) == [Code.OVERLOADED]
     monkeypatch.undo()
     assert codes(await rig.submit(envelope, "c2")) == [Code.DUPLICATE]
+
+
+async def test_prefetch_that_expires_in_the_queue_delays_only_its_envelope(rig: Rig) -> None:
+    log, party, asked = Log(rig, 1), rig.world.traffic.parties[0], asyncio.Event()
+    log.sequence_of_time = lambda time_ns, _: 9 if time_ns > rig.now_ns - 2 * DAY_NS else 1
+    log.prefetcher.is_needed, log.prefetcher.is_ready = True, lambda *_: asked.set() or True
+    first = rig.submit(rig.envelope())
+    await rig.proposed(1)
+    queued = rig.submit(refunds(rig, party, range(4, 5)) + rig.envelope())
+    await asked.wait()
+    log.prefetcher.is_ready = lambda *_: False
+    rig.commit(1)
+    await rig.proposed(2)
+    assert not cited_sequences(rig.log.blocks[2])
+    rig.commit(2)
+    assert codes(await first) + codes(await queued) == [Code.OK, Code.OVERLOADED, Code.OK]
+
+
+async def test_loss_of_a_record_that_needs_no_prefetch_is_not_final(rig: Rig) -> None:
+    prefetcher = Log(rig, 1).prefetcher
+    prefetcher.is_needed = True
+    prefetcher.is_lost = prefetcher.is_loss_final = lambda *_: True
+    answer = await rig.submit(refunds(rig, rig.world.traffic.parties[0], range(4, 5)))
+    assert (codes(answer), answer.needs_archive) == ([Code.OVERLOADED], True)
 
 
 async def test_unreadable_log_delays_only_corrections_and_only_after_days(rig: Rig) -> None:

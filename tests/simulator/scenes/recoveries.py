@@ -1,5 +1,6 @@
 """Scenes in which nodes lose their disks and are recovered empty under the same ids."""
 
+from tallystick_core import RaftMessageType
 from tests.simulator.changes import join, leave, with_newcomers
 from tests.simulator.lost_disks import come_back, is_refused, lose_disk, sign, until_it_votes
 from tests.simulator.simulation import Simulation
@@ -19,6 +20,23 @@ async def a_disk_is_lost(simulation: Simulation) -> None:
     await until_it_votes(lost)
     leader.crash()
     await simulation.customers.pay_within(10.0)
+
+
+async def the_transfer_after_a_recovery_is_lost(simulation: Simulation) -> None:
+    """The leader remembers the emptied node's log for a while. Neither accuses the other."""
+    leader, (lost, _) = await simulation.leader(), await simulation.followers()
+    await simulation.customers.pay()
+    await simulation.sleep(1.0)
+    lose_disk(lost)
+    timeout_now = bytes([int(RaftMessageType.TIMEOUT_NOW)])
+    simulation.network.stops = lambda _sender, _to, frame: frame[4:5] == timeout_now
+    await come_back(lost)
+    await simulation.sleep(5.0)
+    await simulation.customers.pay_within(0.5)
+    simulation.network.stops = lambda *_: False
+    await until_it_votes(lost)
+    if "older_copy" in leader.running.replica.recent_alarms():
+        simulation.checks.fail("the leader took a recovery for an older copy")
 
 
 async def an_emptied_node_is_asked_to_elect(simulation: Simulation) -> None:
@@ -78,8 +96,7 @@ async def a_lost_disk_is_found_again(simulation: Simulation) -> None:
 
 async def a_disk_is_lost_in_trouble(simulation: Simulation) -> None:
     """Crashes, wrong clocks and a bad network occur before and while the node catches up."""
-    # A leader learns late that a node is empty, and no node starts without a directory.
-    simulation.may_complain += ["is past the last log index", "SYNCED is missing"]
+    simulation.may_complain.append("SYNCED is missing")  # no node starts without a directory
     everything, elections, _, bad_network, *_ = PROFILES
     lost = simulation.chance.choice(list(simulation.nodes.values()))
     await Trouble(everything, 2.0)(simulation)

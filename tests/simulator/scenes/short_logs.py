@@ -9,7 +9,7 @@ from tests.simulator.archive import POLL_S, base_of
 from tests.simulator.changes import lead
 from tests.simulator.customers import Payment
 from tests.simulator.lost_disks import come_back, lose_disk, until_it_votes
-from tests.simulator.node import SimNode
+from tests.simulator.node import DATABASE_DIRECTORY, SimNode
 from tests.simulator.scenes.stored_epochs import (
     _begin,
     _refund,
@@ -22,8 +22,10 @@ from tests.simulator.simulation import Simulation
 
 from tallystick import errors
 from tallystick_ledger.time_zones import DAY_NS
+from tallystick_node.epochs.excerpts import read_citation
 from tallystick_node.epochs.lost_history import LOST_FILE, LostHistory
-from tallystick_node.storage.archive_rows import CITED_PREFIX, ShortLogStage
+from tallystick_node.object_store.storage import DirectoryStorage
+from tallystick_node.storage.archive_rows import BASE_KEY, CITED_PREFIX, ShortLogStage
 
 
 async def _aged(simulation: Simulation, keep_days=(2, 2, 2)) -> list[Payment]:
@@ -52,6 +54,14 @@ def _has(node: SimNode, payment: Payment) -> bool:
 
 def _cited_rows(simulation: Simulation) -> list[list[int]]:
     return [[*dict(x.running.store.numbered_rows(CITED_PREFIX))] for x in simulation.members]
+
+
+async def _declare_lost(simulation: Simulation, payment: Payment) -> None:
+    archive = simulation.archive
+    number = archive.epochs.number_of_sequence(payment.told.sequence)
+    del archive.files[archive.path(number)]
+    archive.files[LOST_FILE] = LostHistory(frozenset({number})).encode()
+    await simulation.sleep(3 * POLL_S)
 
 
 async def _require_wait(simulation: Simulation, payment: Payment) -> None:
@@ -111,9 +121,8 @@ async def a_leader_without_the_archive_section_waits_too(simulation: Simulation)
     await lead(simulation, 1)
     archive.configure(simulation[3], has_archive=False)
     lose_disk(simulation[3])
-    _restart(simulation[1], simulation[2])  # so that no leader remembers its former log
     await come_back(simulation[3])
-    await simulation.sleep(3.0)
+    await simulation.until(lambda: simulation[2].leads, "the transfer after the recovery")
     await lead(simulation, 1)  # which has the whole log
     await until_it_votes(simulation[3])
     await lead(simulation, 3)
@@ -168,10 +177,7 @@ async def all_leaders_refuse_the_same_refunds(simulation: Simulation) -> None:
         until_midnight + 0.1, 0.8, 20, 20, 47.6, 1, 1, 1
     )
     await archive.publish()
-    number = archive.epochs.number_of_sequence(lost.told.sequence)
-    del archive.files[archive.path(number)]
-    archive.files[LOST_FILE] = LostHistory(frozenset({number})).encode()
-    await simulation.sleep(3 * POLL_S)
+    await _declare_lost(simulation, lost)
     for raft_id in (1, 2):
         await lead(simulation, raft_id)
         await simulation.customers.pay()
@@ -180,12 +186,68 @@ async def all_leaders_refuse_the_same_refunds(simulation: Simulation) -> None:
     await _refund_within(simulation, intact, 4.0)
 
 
+async def no_leader_orders_a_refund_that_was_refused_as_lost(simulation: Simulation) -> None:
+    """Nodes 1 and 2 still have the payment. Node 2 never reads the declaration."""
+    archive, (_, lost, _) = simulation.archive, await _aged(simulation, (100, 100, 2))
+    await lead(simulation, 1)
+    archive.down_for = (2, 3)
+    await _declare_lost(simulation, lost)
+    await _require_wait(simulation, lost)
+    archive.down_for = (2,)
+    await _require_refusal(simulation, lost)
+    archive.go_down()
+    for node in simulation.members:
+        node.crash(loses_all=True)
+        node.start()
+    await lead(simulation, 3)
+    await _require_refusal(simulation, lost)
+    await lead(simulation, 2)
+    simulation[3].kill()
+    await _require_wait(simulation, lost)
+
+
+async def a_voter_restarts_after_its_confirmation(simulation: Simulation) -> None:
+    """The third node is down when the client retries, and so is the archive."""
+    archive, (old, *_) = simulation.archive, await _aged(simulation, (100, 2, 2))
+    leader = await lead(simulation, 1)
+    leader.do(lambda: leader.running.prefetcher.is_ready([old.told.sequence], bytes(16)))
+    await simulation.sleep(1.0)
+    archive.go_down()
+    simulation[2].crash()
+    await simulation.sleep(0.5)
+    for excerpt in simulation[2].directory.rglob("*.excerpt"):  # as if they had found no room
+        excerpt.unlink()
+    simulation[2].start()
+    await simulation.sleep(2.0)
+    simulation[3].kill()
+    await _require_wait(simulation, old)
+
+
+async def excerpts_are_stored_before_they_are_needed(simulation: Simulation) -> None:
+    """The archive could be lost right after a node appends a refund, or deletes a cited epoch."""
+    archive, old = simulation.archive, await _aged(simulation, (2, 2, 100))
+    sequence = old[1].told.sequence
+
+    def check(node: SimNode, batch) -> None:
+        is_due = any(x[1].startswith((CITED_PREFIX, BASE_KEY)) for x in batch.steps)
+        if is_due and not _has(node, old[1]):
+            read = DirectoryStorage(node.directory / DATABASE_DIRECTORY).read_range
+            if read_citation(read, archive.epochs.summaries, sequence) is None:
+                simulation.checks.fail(f"{node} lacks an excerpt")
+
+    archive.on_write = check
+    await _refund_within(simulation, old[1], 4.0)
+    await _configure(simulation, (2, 2, 2))
+    await simulation.until(lambda: not _has(simulation[3], old[1]), "deletion", 10.0)
+
+
 async def an_earlier_release_prevents_short_logs_or_stays_out(simulation: Simulation) -> None:
     archive, node, fail = await _begin(simulation), simulation[3], simulation.checks.fail
     simulation.switch.outdated = {3}
     await _configure(simulation, (2, 2, 100))
     old, *_ = await archive.pass_days(30, 30, 1, 1, 1)
     await archive.publish()
+    await _replace(simulation[2])
     for each in simulation.members:
         if not _has(each, old) or each.running.store.short_log_stage > ShortLogStage.SUPPORTED:
             fail(f"{each} has not waited for the upgrade")
@@ -194,7 +256,6 @@ async def an_earlier_release_prevents_short_logs_or_stays_out(simulation: Simula
         lambda: not (_has(simulation[1], old) or _has(simulation[2], old)), "deletion", 10.0
     )
     lose_disk(node)
-    _restart(simulation[1], simulation[2])  # so that no leader remembers its former log
     simulation.switch.outdated = {3}
     await come_back(node)
     await simulation.sleep(5.0)
