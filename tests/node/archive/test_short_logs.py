@@ -141,6 +141,7 @@ async def test_a_node_that_catches_up_has_more_readers_than_a_voter(per_append, 
     monkeypatch.setattr(citations, "keep_citations", keep)
     monkeypatch.setattr(citations, "cited_before", lambda block, _: [*block])
     monkeypatch.setattr(citations, "block_header", Mock())
+    monkeypatch.setattr(citations, "exit_if_task_failed", Mock())
     fetcher = citations.CitationFetcher(Mock(cited_row=rows.get), {}, Mock(), Mock())
     blocks = [bytes(range(first, first + per_append)) for first in range(0, count, per_append)]
     assert not any(fetcher.has_citations([block]) for block in blocks * 2)
