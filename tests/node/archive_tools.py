@@ -37,12 +37,8 @@ def write_archive(genesis: Genesis, blocks: Iterable[bytes], storage: Storage) -
     return Epochs(storage.read_range, builder.summaries)
 
 
-def days_of_log(days: int, envelopes: int = 100) -> tuple[Book, list[bytes]]:
-    """Returns a ledger and its blocks, whose signatures are not valid.
-
-    Each day has a new rate card, a grant, a hold, a rejected record, `envelopes` transfers, and a
-    refund of the first payment.
-    """
+def recorded_book() -> tuple[Book, list[bytes]]:
+    """Returns a ledger, and the list to which it adds its blocks."""
     blocks: list[bytes] = []
 
     class Recording(KernelEngine):
@@ -50,7 +46,16 @@ def days_of_log(days: int, envelopes: int = 100) -> tuple[Book, list[bytes]]:
             blocks.append(block)
             return super().apply(block)
 
-    book = Book(Recording)
+    return Book(Recording), blocks
+
+
+def days_of_log(days: int, envelopes: int = 100) -> tuple[Book, list[bytes]]:
+    """Returns a ledger and its blocks, whose signatures are not valid.
+
+    Each day has a new rate card, a grant, a hold, a rejected record, `envelopes` transfers, and a
+    refund of the first payment.
+    """
+    book, blocks = recorded_book()
     alice, bob, names = book.alice, book.bob, names_of(book)
     first = book.ok(alice.key, raw.transfer(alice.account, bob.account, 100)).first_sequence
     card = published_card(book, bob, names)

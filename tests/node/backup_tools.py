@@ -1,6 +1,5 @@
 """A signed log for tests that write backups without a node."""
 
-import pytest
 from tests.ledger.governance import membership_history as members
 
 from tallystick_node.admin.audit import FileBlocks
@@ -12,18 +11,11 @@ class SignedLog:
     """Blocks of one record each, and the signed checkpoint after each block."""
 
     def __init__(self, count: int) -> None:
-        ledger, build = members.Ledger(), members.block.build
-        self.genesis, self.blocks, self.checkpoints = ledger.genesis, list[bytes](), []
-
-        def built(*given: object) -> bytes:
-            self.blocks.append(build(*given))
-            return self.blocks[-1]
-
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(members.block, "build", built)
-            for number in range(count):
-                record = members.authority(1, bytes([number + 1]) * 32)
-                self.checkpoints.append(ledger.send(members.OPERATORS[0], record).checkpoint)
+        ledger = members.Ledger()
+        for number in range(count):
+            ledger.send(members.OPERATORS[0], members.authority(1, bytes([number + 1]) * 32))
+        self.genesis, self.blocks = ledger.genesis, ledger.blocks
+        self.checkpoints = ledger.checkpoints
 
     def extend(self, writer: BackupWriter, count: int) -> None:
         """Extends a backup to `count` blocks, and commits them."""

@@ -5,6 +5,9 @@ from collections.abc import Callable
 
 import pytest
 import uvloop
+from tests.node.fake_disks import disks, each_database
+
+__all__ = ["disks", "each_database"]
 
 
 def pytest_asyncio_loop_factories(

@@ -51,6 +51,9 @@ class Family:
     def close(self) -> None:
         """Does nothing, because there is nothing to release."""
 
+    def delete(self, key: bytes) -> None:
+        self.put(key, None)
+
     def put(self, key: bytes, value: bytes | None) -> bytes | None:
         """Writes or removes a row and returns its previous value."""
         old = self.values.get(key)

@@ -11,6 +11,8 @@ from tallystick.errors import AccessDenied, InvalidArgument
 from tallystick.reading.node_status import PeerInfo, decode_status
 from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.resources.proofs import Proofs
+from tallystick_admin.agreed_membership import require_proof
+from tallystick_admin.errors import ClusterError
 from tallystick_admin.restore.running_nodes import RunningNodes
 from tallystick_cli.support.cluster_health import ClusterHealth, Probe, exclude_other_epochs
 from tallystick_cli.support.restore_epochs import NodeEpoch
@@ -86,3 +88,10 @@ async def test_one_node_cannot_deny_the_members_file():
     reader = Mock(call=AsyncMock(side_effect=AccessDenied("No.")))
     connection = Mock(reader=reader, members=AsyncMock())
     assert await Proofs.members(Mock(_connection=connection)) is connection.members.file
+
+
+def test_a_reported_membership_must_be_the_signed_one():
+    client = Mock(node_history=changed.HISTORY)
+    require_proof(client, changed.LATER_NODES)
+    with pytest.raises(ClusterError, match="differs"):
+        require_proof(client, replace(changed.FIRST_NODES, number=9))

@@ -53,8 +53,8 @@ class NewNode:
     ) -> None:
         self.raft_id = raft_id
         own = b"node" + seed.to_bytes(4, "big") + raft_id.to_bytes(8, "big")
-        made = [SigningKey(own + bytes([part]) * 16) for part in (1, 2)]
-        self.ledger, self.cosigner = signers or made
+        self.seeds = [own + bytes([part]) * 16 for part in (1, 2)]
+        self.ledger, self.cosigner = signers or map(SigningKey, self.seeds)
         self.key = self.ledger.public_key
         self.keys = own * 2 + self.key + self.cosigner.public_key
         self.principal = node_principal(LedgerId(ledger_id), raft_id)

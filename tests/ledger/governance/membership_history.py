@@ -52,11 +52,13 @@ def genesis_of(quorum: int = 1) -> Genesis:
 class Ledger:
     """A log with real signatures, and all nodes that were ever members."""
 
-    def __init__(self, quorum: int = 1) -> None:
-        self.genesis = genesis_of(quorum)
+    def __init__(self, quorum: int = 1, genesis: Genesis | None = None) -> None:
+        self.genesis = genesis or genesis_of(quorum)
         self.state = State.from_genesis(self.genesis)
         self.nodes = dict(NODES)
         self.leaves: list[Leaf] = []
+        self.blocks: list[bytes] = []
+        self.checkpoints: list[checkpoints.Note] = []
 
     def send(
         self, signer: SigningKey, record: bytes, by: Iterable[int] = (1, 2, 3)
@@ -67,8 +69,10 @@ class Ledger:
         until_ns = TimestampNs((made_ms + 1_000) * 1_000_000)
         envelope = seal(signer, self.genesis.ledger_id, envelope_id, until_ns, record)
         place = TimestampNs(made_ms * 1_000_000), self.state.next_sequence_number
-        applied = apply_block(self.state, block.build([envelope], *place, 3)).envelopes[0]
+        self.blocks.append(block.build([envelope], *place, 3))
+        applied = apply_block(self.state, self.blocks[-1]).envelopes[0]
         self.leaves.append(applied.leaf)
+        self.checkpoints.append(self.checkpoint(by))
         results = [result.encode() for result in applied.outcome.results]
         parts = [merkle.leaf_hash(record[at : at + 128]) for at in range(0, len(record), 128)]
         hashes = [leaf.leaf_hash() for leaf in self.leaves]
@@ -83,7 +87,7 @@ class Ledger:
             result_path=tuple(merkle.inclusion_proof([*map(merkle.leaf_hash, results)], 0)),
             effects=(),
             effect_count=0,
-            checkpoint=self.checkpoint(by),
+            checkpoint=self.checkpoints[-1],
         )
 
     def checkpoint(self, by: Iterable[int]) -> checkpoints.Note:

@@ -32,7 +32,7 @@ from tallystick_node.admin.key_rotation import (
 )
 from tallystick_node.peers.identity import NodeIdentity
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.usefixtures("disks")
 
 
 @pytest.fixture
@@ -118,6 +118,7 @@ def test_key_switch_requires_operator_issued_certificate(node: Path) -> None:
 
 
 @pytest.mark.parametrize("after", range(len(key_backup.KEPT_FILES)))
+@pytest.mark.thorough
 def test_crash_during_key_switch_never_mixes_old_and_new_keys(
     node: Path, monkeypatch: pytest.MonkeyPatch, after: int
 ) -> None:

@@ -2,9 +2,7 @@
 
 import pytest
 from tallystick_core import HistorySearch
-from tests.differential.book import Book
-from tests.differential.engines import KernelEngine
-from tests.node.archive_tools import write_archive
+from tests.node.archive_tools import recorded_book, write_archive
 
 from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
@@ -33,14 +31,7 @@ class Ledger:
     """Has an epoch for each day. Bob's account has records only in the `active` ones."""
 
     def __init__(self, directory, active=ACTIVE):
-        blocks = []
-
-        class Recording(KernelEngine):
-            def apply(self, block):
-                blocks.append(block)
-                return super().apply(block)
-
-        book = Book(Recording)
+        book, blocks = recorded_book()
         busy, self.quiet = book.alice.account, book.bob.account
         for number in range(1, 72):
             book.issue(self.quiet if number in active else busy, 1)

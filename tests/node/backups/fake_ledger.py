@@ -23,11 +23,10 @@ def short_epochs(monkeypatch):
 
 @cache
 def _log(count):
-    ledger, build, blocks = members.Ledger(), members.block.build, []
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(members.block, "build", lambda *x: blocks.append(build(*x)) or blocks[-1])
-        notes = [ledger.send(members.NODES[1].ledger, raw.tick()).checkpoint for _ in range(count)]
-    return ledger.genesis, blocks, notes
+    ledger = members.Ledger()
+    for _ in range(count):
+        ledger.send(members.NODES[1].ledger, raw.tick())
+    return ledger
 
 
 class FakeLedger:
@@ -35,8 +34,9 @@ class FakeLedger:
 
     MAX_SIZE = 48
 
-    def __init__(self, size):
-        self.genesis, self.log, self.checkpoints = _log(self.MAX_SIZE)
+    def __init__(self, size, ledger=None):
+        ledger = ledger or _log(self.MAX_SIZE)
+        self.genesis, self.log, self.checkpoints = ledger.genesis, ledger.blocks, ledger.checkpoints
         self.size, self.reports, self.decisions = size, 0, ()
         self.proofs, self.node_history = self, History.from_genesis(self.genesis)
         self.endpoints, self.verified = ["1", "2", "3"], dict.fromkeys("123", 99)

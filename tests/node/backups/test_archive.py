@@ -37,7 +37,7 @@ from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, read_signed
 from tallystick_node.epochs.table_file import clear_cache
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, StorageError
 
-pytestmark = [pytest.mark.usefixtures("short_epochs"), pytest.mark.thorough]
+pytestmark = pytest.mark.usefixtures("short_epochs")
 
 
 @pytest.fixture(autouse=True)
@@ -77,6 +77,7 @@ def remove_notes(path):
         file.unlink()
 
 
+@pytest.mark.thorough
 def test_manifest_files_and_work_do_not_grow(tmp_path):
     ledger, storage, sizes, calls = FakeLedger(0), Faulty(tmp_path), [], []
     Backup.create(tmp_path, ledger.genesis)
@@ -94,6 +95,7 @@ def test_manifest_files_and_work_do_not_grow(tmp_path):
 
 
 @pytest.mark.parametrize("old_format", [1, 2])
+@pytest.mark.thorough
 def test_earlier_formats_are_converted_a_little_at_a_time(ledger, tmp_path, old_format):
     backup = Backup.create(tmp_path, ledger.genesis)
     with closing(BackupWriter(backup, part_bytes=3_000)) as writer:
@@ -182,6 +184,7 @@ class FullDisk(io.BytesIO):
         raise OSError(errno.ENOSPC, "No space left on device")
 
 
+@pytest.mark.thorough
 def test_writer_continues_after_its_temporary_directory_was_full(ledger, tmp_path, monkeypatch):
     with closing(Archiver(backup := Backup.create(tmp_path, ledger.genesis))) as archiver:
         with monkeypatch.context() as patch:
@@ -192,6 +195,7 @@ def test_writer_continues_after_its_temporary_directory_was_full(ledger, tmp_pat
     assert backup.epochs.end == ledger.built[4].summary
 
 
+@pytest.mark.thorough
 def test_epoch_that_does_not_fit_leaves_the_disk_to_new_log(tmp_path, monkeypatch):
     monkeypatch.setattr("os.fsync", FullDisk().write)
     with pytest.raises(OSError, match="No space"):
@@ -200,6 +204,7 @@ def test_epoch_that_does_not_fit_leaves_the_disk_to_new_log(tmp_path, monkeypatc
 
 
 @pytest.mark.parametrize(("age_s", "builds"), [(30, 1), (86_400, 7)])
+@pytest.mark.thorough
 def test_building_does_not_delay_recent_log(ledger, tmp_path, monkeypatch, age_s, builds):
     now_ns = ledger.built[0].summary.next_timestamp_ns + age_s * 10**9
     monkeypatch.setattr(time, "time_ns", lambda: now_ns)
@@ -207,6 +212,7 @@ def test_building_does_not_delay_recent_log(ledger, tmp_path, monkeypatch, age_s
     assert archiver.catch_up.call_count == builds
 
 
+@pytest.mark.thorough
 def test_overtaken_writer_keeps_the_newer_note(ledger, path):
     slow, ledger.size = Backup(path), 30
     archive_once(ledger, Backup(path))
@@ -215,6 +221,7 @@ def test_overtaken_writer_keeps_the_newer_note(ledger, path):
 
 
 @pytest.mark.parametrize("note", [[], ["a"], {}, 5])
+@pytest.mark.thorough
 def test_malformed_note_of_a_node_or_the_storage_is_ignored(ledger, path, note):
     wrong, honest = json.dumps({"note": note, "runs": []}).encode(), ledger.epoch_signature
     (path / SIGNED_FILE).write_bytes(wrong)
@@ -227,6 +234,7 @@ def test_malformed_note_of_a_node_or_the_storage_is_ignored(ledger, path, note):
     assert collect_signatures(ledger, Backup(path)) == 5
 
 
+@pytest.mark.thorough
 def test_malformed_manifest_is_a_typed_error(path):
     content = json.loads((path / CONTENTS_FILE).read_text())
     for text in ("[" * 100_000, json.dumps(content | {"retired": [math.inf]})):
@@ -282,6 +290,7 @@ def test_note_counts_only_before_every_later_restore_point(ledger, path):
         assert [notes.block_of_index(x, runs, **kind) for x in (*indexes, 4)] == [1, 2, 3, 4, None]
 
 
+@pytest.mark.thorough
 def test_audit_and_check_say_what_they_trusted(ledger, path, tmp_path):
     note = tmp_path / "old.note"
     note.write_text(ledger.checkpoints[5].encode())
@@ -343,6 +352,7 @@ def test_forged_snapshot_is_refused(ledger, path, tmp_path, monkeypatch):
     assert "epoch 1 does not match its log" in run("audit", forged)
 
 
+@pytest.mark.thorough
 def test_scrub_finds_damage_within_30_days_and_after_a_restart(ledger, path, monkeypatch):
     damaged, now_ns, found = damage(path, "*04-*.epoch"), time.time_ns(), []
     backup = Backup(path)
@@ -357,6 +367,7 @@ def test_scrub_finds_damage_within_30_days_and_after_a_restart(ledger, path, mon
     assert scrubber.damage is None
 
 
+@pytest.mark.thorough
 def test_scrub_goes_on_past_damage_and_lists_missing_files(path, monkeypatch):
     damage(path, "*01-*.epoch")
     damage(path, "*02-*.epoch")
@@ -372,6 +383,7 @@ def test_scrub_goes_on_past_damage_and_lists_missing_files(path, monkeypatch):
     assert scrubber.damage is None
 
 
+@pytest.mark.thorough
 def test_follow_survives_errors_and_reports_only_good_rounds(ledger, path, monkeypatch, capsys):
     def pause(_):
         reports.append(ledger.reports)
@@ -396,6 +408,7 @@ def test_follow_survives_errors_and_reports_only_good_rounds(ledger, path, monke
     assert "retrying in 20 s: only 0 nodes are reachable" in down
 
 
+@pytest.mark.thorough
 def test_repair_takes_files_from_a_copy_or_builds_them_again(ledger, path, tmp_path):
     copy = shutil.copytree(path, tmp_path / "copy")
     next(copy.glob("epochs/*02-*.epoch")).unlink()

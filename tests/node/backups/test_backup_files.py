@@ -5,7 +5,6 @@ import gzip
 import io
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -18,7 +17,6 @@ from tallystick_admin.backup_repair import repair
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.admin.audit import FileBlocks
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
@@ -28,32 +26,6 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World]:
     async with world_in(tmp_path_factory.mktemp("backup-files") / "cluster") as made:
         yield made
-
-
-async def test_full_backup_file_waits_for_next_membership_proof(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The nodes that could sign in between may have left."""
-    ledger, blocks, build = members.Ledger(), list[bytes](), members.block.build
-
-    def built(*given: Any) -> bytes:
-        blocks.append(build(*given))
-        return blocks[-1]
-
-    monkeypatch.setattr(members.block, "build", built)
-    ledger.invite(4)
-    step = ledger.step(members.LEARNER, 4, 1, (1, 2))
-    backup = Backup.create(tmp_path / "backup", ledger.genesis)
-    writer = BackupWriter(backup, part_bytes=1)
-    writer.import_proofs([step])
-    writer.add(blocks[0], b"")
-    assert (writer.is_full, writer.proof) == (False, None)
-    writer.add(blocks[1], b"")
-    assert (writer.is_full, writer.proof) == (True, step.checkpoint)
-    writer.commit(step.checkpoint)
-    writer.close()
-    assert [each.size_bytes for each in backup.contents.parts] == [*map(len, blocks)]
-    backup.verify_checksums()
 
 
 async def test_directory_with_only_lost_and_found_counts_as_empty(tmp_path: Path) -> None:

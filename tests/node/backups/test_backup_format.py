@@ -26,8 +26,6 @@ from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage
 from tallystick_node.storage.damage_reports import DamageReports
 
-pytestmark = pytest.mark.thorough
-
 
 @pytest.fixture(scope="module")
 def log() -> SignedLog:
@@ -108,6 +106,10 @@ def test_a_backup_of_format_1_is_continued_in_format_2(log: SignedLog, tmp_path:
     manifest.write_text(json.dumps(old))
     extend(log, Backup(tmp_path), 1)
     assert json.loads(manifest.read_text()) == old
+    moved = compressed.with_suffix("").rename(tmp_path / "moved")
+    with pytest.raises(DamagedBackupError):
+        BackupWriter(Backup(tmp_path))
+    moved.rename(compressed.with_suffix(""))
     for count in (2, 3):
         extend(log, Backup(tmp_path), count)
         assert log.blocks_in(Backup(tmp_path)) == count

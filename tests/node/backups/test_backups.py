@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from tests.cluster.nodes import renew
-from tests.ledger.governance import membership_history as members
 from tests.node import history_tools
 from tests.node.access_tools import World, world_in
 from tests.node.backups.in_process import audited, decided, pay, run
@@ -41,12 +40,10 @@ from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.log_files import LogFileEntry
 from tallystick_node.backups.restore import check_directory, restore_node
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import CONFIG_FILE, NodeConfig
-from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
-from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError
+from tallystick_node.errors import AlreadyInitialisedError
+from tallystick_node.object_store.storage import CONTENTS_FILE
 from tallystick_node.peers.identity import (
-    DATABASE_DIRECTORY,
     IDENTITY_DIRECTORY,
     INCARNATION_FILE,
     RESTORED_FILE,
@@ -151,37 +148,6 @@ async def test_backup_falls_back_to_another_node_on_invalid_block(
     assert audited(backup) == world.node.kernel.state_digest()
 
 
-async def test_backup_overwrites_leftovers_of_interrupted_run(world: World, backup: Backup) -> None:
-    await run(world, backup)
-    (part,) = backup.contents.parts
-    path = backup.storage.path / part.name
-    with path.open("ab") as file:
-        file.write(b"half of a block")
-    await pay(world)
-    await run(world, backup)
-    assert (
-        len(gzip.decompress(path.read_bytes()))
-        == backup.contents.parts[0].size_bytes
-        > part.size_bytes
-    )
-    assert audited(backup) == world.node.kernel.state_digest()
-
-
-async def test_damage_is_found_and_stops_the_next_run(world: World, backup: Backup) -> None:
-    await run(world, backup)
-    path = backup.storage.path / backup.contents.parts[0].name
-    whole = path.read_bytes()
-    for damaged in (whole[:-1], whole[:100] + bytes([whole[100] ^ 1]) + whole[101:], None):
-        if damaged is None:
-            path.unlink()
-        else:
-            path.write_bytes(damaged)
-        with pytest.raises(BackupError, match=r"corrupt|truncated|failed to read"):
-            backup.verify_checksums()
-        with pytest.raises(BackupError, match=r"corrupt|truncated|failed to read"):
-            BackupWriter(backup)
-
-
 async def test_tampered_backup_with_updated_hashes_is_detected(
     world: World, backup: Backup
 ) -> None:
@@ -229,57 +195,6 @@ async def test_invalid_backup_manifest_is_rejected(backup: Backup, change: dict[
     path.write_text(json.dumps(json.loads(path.read_text()) | change))
     with pytest.raises(BackupError):
         Backup(backup.storage.path)
-
-
-async def test_backup_requires_previous_members_to_sign_for_new_nodes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Otherwise an attacker could invent a node and sign the rest of the log with its keys."""
-    ledger, blocks, build = members.Ledger(), list[bytes](), members.block.build
-
-    def built(*given: Any) -> bytes:
-        blocks.append(build(*given))
-        return blocks[-1]
-
-    monkeypatch.setattr(members.block, "build", built)
-    backup = Backup.create(tmp_path / "backup", ledger.genesis)
-    writer = BackupWriter(backup)
-    ledger.invite(4)
-    writer.add(blocks[-1], b"")
-    assert not writer.is_full
-    ledger.step(members.LEARNER, 4, 1, (1, 2, 3))
-    writer.add(blocks[-1], b"")
-    assert writer.is_full
-    with pytest.raises(BackupError, match="no node of the ledger has signed"):
-        writer.commit(ledger.checkpoint((4,)))
-    writer.commit(ledger.checkpoint((1, 2)))
-    assert not writer.is_full
-    ledger.step(members.VOTER, 4, 2, (1, 2, 3))
-    writer.add(blocks[-1], b"")
-    writer.commit(ledger.checkpoint((2, 3)))
-    writer.close()
-    again = Backup(backup.storage.path)
-    signed = again.signed_checkpoint()
-    assert signed is not None
-    assert (signed.cosigners, signed.node_count) == ({2, 3}, 3)
-    writer = BackupWriter(again)
-    assert writer.membership.voters == {1, 2, 3, 4}
-    writer.commit(ledger.checkpoint((3, 4)))
-    writer.close()
-    assert Backup(backup.storage.path).signed_checkpoint() != signed
-
-
-async def test_concurrent_backup_writer_is_rejected(backup: Backup) -> None:
-    writer = BackupWriter(backup)
-    with pytest.raises(StorageError, match="another process"):
-        BackupWriter(backup)
-    writer.close()
-    BackupWriter(backup).close()
-
-
-async def test_new_backup_rejects_non_empty_directory(backup: Backup) -> None:
-    with pytest.raises(BackupError, match="is not empty"):
-        Backup.create(backup.storage.path, backup.genesis)
 
 
 def kept(world: World, directory: Path) -> Path:
@@ -416,33 +331,3 @@ async def test_restored_node_has_same_state_and_tree_root(
         assert node.kernel.status().tree_root == world.node.kernel.status().tree_root
     finally:
         await node.stop()
-
-
-async def test_interrupted_restore_blocks_startup_and_can_be_repeated(
-    world: World, backup: Backup, tmp_path: Path
-) -> None:
-    await run(world, backup)
-    home = kept(world, tmp_path / "node-1")
-    check_directory(home, backup, 1)
-
-    def power_cut(_: int) -> None:
-        raise KeyboardInterrupt
-
-    with pytest.raises(KeyboardInterrupt):
-        restore_node(home, backup, 1, [decided(world.operator, backup)], power_cut)
-    assert (home / DATABASE_DIRECTORY).exists()
-    with pytest.raises(NotInitialisedError):
-        NodeIdentity.load(home, 1)
-    check_directory(home, backup, 1)
-    restore_node(home, backup, 1, [decided(world.operator, backup)])
-    assert NodeIdentity.load(home, 1).restorations
-
-
-async def test_restore_does_not_overwrite_store_missing_incarnation_file(
-    world: World, backup: Backup, tmp_path: Path
-) -> None:
-    home = kept(world, tmp_path / "node-1")
-    (home / DATABASE_DIRECTORY).mkdir()
-    with pytest.raises(AlreadyInitialisedError):
-        check_directory(home, backup, 1)
-    assert not (home / INCARNATION_FILE).exists()

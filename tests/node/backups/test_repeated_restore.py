@@ -74,21 +74,6 @@ async def test_final_backup_rejects_restarted_node_and_blocks_later_starts(
             pass
 
 
-async def test_final_backup_fails_if_membership_changed(
-    layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """They joined after the last backup, so the genesis nodes cannot sign for them."""
-    home, directory = layout.node_directory(1), tmp_path / "backup"
-    backup = Backup.create(directory, NodeIdentity.load(home, 1).genesis)
-
-    def add_log(_store: object, _identity: object, to: Backup, *_: object, **__: object) -> None:
-        to.contents = replace(to.contents, members=("4 joins",))
-
-    monkeypatch.setattr(final_backup, "append_node_log", add_log)
-    with pytest.raises(BackupError, match="the membership has changed"):
-        final_backup.append_newest_log(backup, {1: home}, threads=1)
-
-
 def after_an_order(*args: Any, **more: Any) -> AuditResult:
     """Runs an audit that reports a quorum raised since the genesis."""
     found = audit_backup(*args, **more)

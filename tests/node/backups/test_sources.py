@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from tests.ledger.governance import changed_ledger as changed
 from tests.node.backups.fake_ledger import FakeLedger
 
 from tallystick.errors import AccessDenied, LedgerForked, ProtocolError
@@ -21,6 +22,8 @@ from tallystick_node.backups.files import Backup, BackupError, LastEpoch
 from tallystick_node.backups.used_decisions import UsedDecisions, record_restored_nodes
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
+
+pytestmark = pytest.mark.usefixtures("disks")
 
 
 class ShortLedger(FakeLedger):
@@ -227,3 +230,11 @@ def test_one_node_cannot_end_a_backup_that_another_confirms(backup, is_fork):
     ledger.checkpoint = Mock(side_effect=lie)
     _raise_if_diverged(ledger, find_sources(ledger, UsedDecisions.of(backup), None), known)
     ledger.checkpoint.assert_called_once()
+
+
+def test_only_a_later_plan_after_the_same_decisions_replaces_an_unread_one():
+    first, earlier, used, later = (changed.decided(time_ns=x) for x in range(4))
+    reported = [first, used], [first, later], [first, earlier], [earlier, later], [first]
+    for can_withdraw in True, False:
+        admits = UsedDecisions((first, used), can_withdraw).admits
+        assert [*map(admits, reported)] == [True, can_withdraw, False, False, False]

@@ -1,12 +1,18 @@
 """Tests the read access rules directly on state rows."""
 
+from contextlib import nullcontext
+from types import SimpleNamespace
+
 import pytest
 
 from tallystick_ledger.ids import PrincipalId, PublicKey, SequenceNumber, TimestampNs
 from tallystick_ledger.records import Scope
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.read_token import sign
 from tallystick_ledger.state_rows.registry import KeyRow, KeyStatus
 from tallystick_node.clients import access
 from tallystick_node.clients.access import Reader
+from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.errors import DeniedError, UnauthenticatedError
 
 KEY = PublicKey(b"\x11" * 32)
@@ -78,3 +84,22 @@ def test_error_shows_unknown_scope_as_number() -> None:
 def test_only_auditors_read_envelope_without_principal() -> None:
     assert not access.may_read_envelope(Reader(ALICE, Scope.OWNER), None)
     assert access.may_read_envelope(Reader(ALICE, Scope.AUDIT), None)
+
+
+@pytest.mark.parametrize(("log_ns", "clock_ns"), [(10, 9), (9, 10)])
+def test_a_key_expires_by_the_later_of_log_time_and_the_clock(log_ns: int, clock_ns: int) -> None:
+    kernel = SimpleNamespace(row=lambda *_: key_row(until_ns=10))
+    clocks = {"log_time_ns": lambda: log_ns, "clock_ns": lambda: clock_ns}
+    with pytest.raises(UnauthenticatedError):
+        Authenticator(ledger_id=bytes(32), kernel=kernel, **clocks).reader(KEY)
+
+
+@pytest.mark.parametrize(
+    ("expiry_s", "is_valid"), [(99, False), (165, True), (166, False), (1_101, True)]
+)
+def test_a_token_fits_the_clock_before_or_after_an_ignored_jump(expiry_s, is_valid) -> None:
+    clocks = {"clock_ns": lambda: 100 * 10**9, "clock_jump_ns": lambda: 1_000 * 10**9}
+    node = Authenticator(ledger_id=bytes(32), kernel=None, log_time_ns=int, **clocks)
+    token = sign(SigningKey(KEY), bytes(32), "/a.B/C", b"", expiry_s * 10**9).encode()
+    with nullcontext() if is_valid else pytest.raises(UnauthenticatedError):
+        node.verify(token, "/a.B/C", b"")

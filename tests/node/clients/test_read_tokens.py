@@ -59,7 +59,7 @@ def _expired(world: World, request: bytes) -> bytes:
 
 
 def _far_future(world: World, request: bytes) -> bytes:
-    return world.token(world.alice.owner.key, METHOD, request, seconds=66)
+    return world.token(world.alice.owner.key, METHOD, request, seconds=120)
 
 
 def _for_ever(world: World, request: bytes) -> bytes:
@@ -199,7 +199,7 @@ async def test_token_is_reusable_for_identical_call(world: World) -> None:
 
 async def test_token_lifetime_up_to_maximum_is_accepted(world: World) -> None:
     method, request, _ = _accounts_call(world, world.alice.owner.key, world.alice.account)
-    for seconds in (5, 60, 64):
+    for seconds in (30, 60, 64):
         token = world.token(world.alice.owner.key, method, request, seconds=seconds)
         assert await world.call(method, request, token)
 

@@ -4,9 +4,11 @@ import asyncio
 import itertools
 import os
 import shutil
+import struct
 import tarfile
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from tests.node.store_tools import OWNER, append, entry, new_store
@@ -18,6 +20,7 @@ from tallystick_node.consensus.stale_replica import (
     mark_original,
     refresh_marker_forever,
 )
+from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
 from tallystick_node.storage.sync_mark import SyncMark
@@ -327,3 +330,53 @@ def test_backup_from_before_marker_migration_is_detected_as_copy(
     assert not is_copy(old)
     put_back(backup, old)
     assert is_copy(old)
+
+
+@pytest.mark.parametrize("name", ["ORIGINAL", "db/ORIGINAL"])
+def test_a_damaged_marker_means_a_copy(home: Path, name: str) -> None:
+    (home / name).write_text("damaged")
+    assert is_copy(home)
+
+
+def test_a_recreated_node_may_vote_once_its_marker_is_durably_replaced(old: Path, disks) -> None:
+    def state() -> tuple[bool, bool]:
+        return stale_replica.is_recreated_and_behind(old), stale_replica.may_vote_again(old)
+
+    assert state() == (False, True)
+    stale_replica.mark_copy(old)
+    assert state() == (True, False)
+    mark_original(old)
+    sync_directory(old / "db")
+    assert (state(), ORIGINAL_FILE in disks.unsynced(old / "db")) == ((False, True), False)
+
+
+@pytest.mark.parametrize(
+    ("births_ns", "expected"),
+    [
+        ({}, True),  # only the changed ctime counts
+        ({"ORIGINAL": 5, "INCARNATION": 1}, False),
+        ({"ORIGINAL": 5, "INCARNATION": 2}, True),
+        ({"ORIGINAL": 2**63}, True),
+        ({"ORIGINAL": 5, "db/ORIGINAL": 6}, False),
+        ({"ORIGINAL": 5, "db/ORIGINAL": 4}, True),
+    ],
+)
+def test_legacy_marker_with_reused_inodes(old: Path, monkeypatch, births_ns, expected) -> None:
+    inode, _, place = (old / ORIGINAL_FILE).read_text().split()
+    (old / ORIGINAL_FILE).write_text(f"{inode} 1 {place}")
+    if birth_ns := births_ns.get("db/ORIGINAL"):
+        (old / "db/ORIGINAL").write_text(f"0 {birth_ns}")
+    by_path = {old / name: each for name, each in births_ns.items()}
+    monkeypatch.setattr(stale_replica, "_birth_time_ns", lambda path: by_path.get(path, 0))
+    assert is_copy(old) == expected
+
+
+@pytest.mark.parametrize(("status", "mask"), [(-1, 0x800), (0, 0), (None, 0)])
+def test_a_birth_time_that_statx_does_not_confirm_is_unknown(monkeypatch, status, mask) -> None:
+    def statx(*arguments):
+        struct.pack_into("=I76xq", arguments[-1], 0, mask, 5)
+        return status
+
+    library = object() if status is None else SimpleNamespace(statx=statx)
+    monkeypatch.setattr("ctypes.CDLL", lambda _: library)
+    assert stale_replica._birth_time_ns(Path()) == 0

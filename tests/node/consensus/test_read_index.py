@@ -10,6 +10,12 @@ from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.errors import NoQuorumError
 
 
+@pytest.fixture(autouse=True)
+def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in "READ_INDEX_RETRY_S", "READ_INDEX_TIMEOUT_S":
+        monkeypatch.setattr(module, name, 3_600)
+
+
 async def turn() -> None:
     """Lets all ready tasks run."""
     for _ in range(10):
@@ -77,12 +83,19 @@ async def test_leader_change_retries_request_immediately() -> None:
     assert await waiting == 5
 
 
-async def test_unanswered_read_times_out_with_no_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "READ_INDEX_TIMEOUT_S", 0.01)
-    reads = ReadBatcher(lambda _: None)
-    with pytest.raises(NoQuorumError):
-        await reads.read_index()
-    reads.close()
+@pytest.mark.parametrize("end", ["response", "timeout", "close"])
+async def test_a_cancelled_read_does_not_affect_its_round(monkeypatch, end: str) -> None:
+    monkeypatch.setattr(module, "READ_INDEX_TIMEOUT_S", 0)
+    asked: list[bytes] = []
+    reads = ReadBatcher(asked.append)
+    cancelled, waiting = (asyncio.create_task(reads.read_index()) for _ in range(2))
+    await turn()
+    cancelled.cancel()
+    ends = {"timeout": reads.leader_changed, "close": reads.close}
+    ends.get(end, lambda: reads.complete_round(asked[0], 7))()
+    await turn()
+    assert isinstance(waiting.exception(), NoQuorumError) == (end != "response")
+    assert len(asked) == 1
 
 
 async def test_close_fails_pending_reads() -> None:

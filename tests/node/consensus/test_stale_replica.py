@@ -115,3 +115,24 @@ def test_a_lagging_replacement_can_report_the_removal_later() -> None:
     assert (guard.unreported_peers, 4 in guard.peers) == ((3,), True)
     guard.record_response(4, 4, (4, 10), members={2, 4}, removed={3})
     assert guard.unreported_peers == ()
+
+
+@pytest.mark.parametrize("order", [(2, 3), (3, 2)])
+def test_the_highest_term_and_the_furthest_log_of_all_peers_count(order) -> None:
+    guard, reports = StaleReplicaGuard({2, 3}), {2: (5, (4, 10)), 3: (6, (3, 20))}
+    guard.record_response(9, 99, (99, 99))  # not a peer
+    for peer in order:
+        assert not any([guard.may_follow(9), guard.may_vote(9, (9, 9)), guard.is_complete((9, 9))])
+        guard.record_response(peer, *reports[peer])
+    assert (guard.may_follow(5), guard.may_follow(6)) == (False, True)
+    assert not guard.may_vote(6, (4, 10))
+    for end, is_enough in ((3, 20), False), ((4, 9), False), ((4, 10), True):
+        assert guard.may_vote(7, end) == guard.has_caught_up(end) == is_enough
+    assert (guard.is_complete((5, 11)), guard.is_complete((6, 11))) == (False, True)
+
+
+def test_a_peers_reports_of_removals_add_up() -> None:
+    guard = StaleReplicaGuard({2, 3, 4})
+    for removed in 3, 4:
+        guard.record_response(2, 1, (1, 1), removed={removed})
+    assert guard.unreported_peers == ()

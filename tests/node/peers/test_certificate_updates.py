@@ -24,11 +24,15 @@ from tallystick_node.admin.certificate_updates import CertificateUpdates
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file
-from tallystick_node.peers.certificates import current_certificate, trusted_authorities
+from tallystick_node.peers.certificates import (
+    current_certificate,
+    is_valid_certificate,
+    trusted_authorities,
+)
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import OfferCertificatesRequest
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.usefixtures("disks")
 
 DAY_NS = 24 * 3600 * 1_000_000_000
 HOSTS = ("node4.example",)
@@ -152,6 +156,7 @@ def test_forged_certificate_is_not_accepted_for_renewal(
         nodes.fetch_certificate(member)
 
 
+@pytest.mark.thorough
 async def test_certificate_offers_are_fair_queued_by_host() -> None:
     """Any host that can connect can make a node check unlimited certificates."""
     parties: list[str] = []
@@ -185,6 +190,7 @@ def test_key_backup_gets_new_certificate_unless_moved(identity: NodeIdentity, no
     assert (saved / "identity" / "node.pem").read_bytes() == newest
 
 
+@pytest.mark.thorough
 async def test_a_failed_removal_of_an_authority_is_retried(identity, monkeypatch) -> None:
     monkeypatch.setattr("tallystick_node.admin.certificate_updates.MEMBERS_CHECK_S", 0)
     offers = CertificateUpdates(identity)
@@ -193,3 +199,11 @@ async def test_a_failed_removal_of_an_authority_is_retried(identity, monkeypatch
     with pytest.raises(EOFError):
         await offers.watch_retired_cas(history)
     assert offers.remove_cas.call_count == 2
+
+
+def test_a_certificate_cannot_borrow_a_chain(now_ns: int) -> None:
+    real, other = (pki.make_ca(now_ns=now_ns) for _ in range(2))
+    for issuer in real, other:
+        issued = pki.issue_node_certificate(issuer, 1, now_ns=now_ns)
+        chain, key = issued.certificate_pem + real.certificate_pem, issued.transport_identity
+        assert is_valid_certificate(chain, key, real.certificate_pem) == (issuer is real)

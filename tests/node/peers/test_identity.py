@@ -16,6 +16,8 @@ from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError,
 from tallystick_node.peers.identity import NodeIdentity, create_seeds, initialise
 from tallystick_node.storage import Store
 
+pytestmark = pytest.mark.usefixtures("disks")
+
 
 @pytest.fixture
 def genesis(tmp_path: Path) -> Genesis:
@@ -35,8 +37,9 @@ def genesis(tmp_path: Path) -> Genesis:
     )
 
 
-def test_initialised_identity_loads_unchanged(tmp_path: Path, genesis: Genesis) -> None:
+def test_initialised_identity_loads_unchanged(tmp_path: Path, genesis: Genesis, disks) -> None:
     incarnation = initialise(tmp_path, genesis.encode(), 7)
+    assert not disks.unsynced(tmp_path)
     identity = NodeIdentity.load(tmp_path, 7)
     assert identity.incarnation == incarnation
     assert identity.ledger_id == genesis.ledger_id

@@ -14,8 +14,6 @@ from tallystick_node.storage.database import FAMILIES
 from tallystick_node.storage.indexes import Cursor
 from tallystick_node.storage.snapshots import Snapshots
 
-pytestmark = pytest.mark.thorough
-
 ALICE, BOB = b"A" * 16, b"B" * 16
 
 
@@ -30,6 +28,7 @@ def run_of(rows: list[tuple[bytes, bytes, int]]) -> bytes:
     return b"".join(sorted(packed))
 
 
+@pytest.mark.usefixtures("each_database")
 def test_a_block_is_found_by_its_sequence_numbers(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     for index, first in ((2, 1), (3, 11), (7, 500)):
@@ -41,6 +40,7 @@ def test_a_block_is_found_by_its_sequence_numbers(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_applied_rows_are_omitted_for_blocks_of_simple_successes(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2), entry(3)])
@@ -53,6 +53,7 @@ def test_applied_rows_are_omitted_for_blocks_of_simple_successes(tmp_path: Path)
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_replay_does_not_lower_commit_index(tmp_path: Path) -> None:
     """Raft's internal entries write no rows, so only the snapshot shows they were applied."""
     store = new_store(tmp_path)
@@ -66,6 +67,7 @@ def test_replay_does_not_lower_commit_index(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_ids_are_found_by_principal_and_id(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     same = envelope_id(1000, 5)
@@ -80,6 +82,7 @@ def test_ids_are_found_by_principal_and_id(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_id_lookup_without_principal_returns_first_envelope(tmp_path: Path) -> None:
     """The lookup returns the first envelope, even if others have reused the id."""
     store = new_store(tmp_path)
@@ -96,6 +99,7 @@ def test_id_lookup_without_principal_returns_first_envelope(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("is_older", [False, True])
+@pytest.mark.thorough
 def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> None:
     """This includes a store written before the index of operator envelopes existed."""
     store, (first, second) = new_store(tmp_path), (b"1" * 16, b"2" * 16)
@@ -130,6 +134,7 @@ def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> 
     store.close()
 
 
+@pytest.mark.thorough
 def test_id_index_matches_dict_model(tmp_path: Path) -> None:
     """Covers overlapping blocks, old and new ids, and blocks that cross a span boundary."""
     rng = random.Random(7)
@@ -158,6 +163,7 @@ def test_id_index_matches_dict_model(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.thorough
 def test_a_lookup_does_not_read_runs_that_cannot_match(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,6 +187,7 @@ def test_a_lookup_does_not_read_runs_that_cannot_match(
 # -- snapshots -------------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("each_database")
 def test_newest_snapshot_is_loaded_and_two_are_kept(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 10)])
@@ -215,6 +222,7 @@ def test_corrupt_snapshot_falls_back_to_older_one(tmp_path: Path, damage: str) -
     assert checkpoints.newest() == (3, b"older state" * 100)
 
 
+@pytest.mark.thorough
 def test_kill_during_snapshot_write_keeps_previous_snapshot(tmp_path: Path) -> None:
     code = """
 import os, signal, sys
@@ -238,6 +246,7 @@ checkpoints.write(5, b"newer state" * 100)
     assert checkpoints.newest() == (6, b"next")
 
 
+@pytest.mark.usefixtures("each_database")
 def test_snapshot_syncs_preceding_derived_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -263,6 +272,7 @@ def test_snapshot_syncs_preceding_derived_rows(
 # -- pins ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("each_database")
 def test_the_first_incarnation_stays_pinned(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     assert store.pin_incarnation(2, b"x" * 16) == b"x" * 16
@@ -273,6 +283,7 @@ def test_the_first_incarnation_stays_pinned(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_store_ignores_snapshot_with_flipped_bit(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])

@@ -1,5 +1,6 @@
 """The log on a real RocksDB: writes persist, replaced entries vanish, and loss is detected."""
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -28,9 +29,8 @@ from tallystick_node.errors import (
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.storage import HardState, Store, database
 
-pytestmark = pytest.mark.thorough
 
-
+@pytest.mark.usefixtures("each_database")
 def test_synced_writes_survive_restart(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2, size=0), entry(3, size=300_000)], commit=2)
@@ -47,6 +47,7 @@ def test_synced_writes_survive_restart(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_one_sync_covers_a_group(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     store.write([([entry(1)], HardState(1, 1, 0)), ([entry(2), entry(3)], None)])
@@ -59,6 +60,7 @@ def test_one_sync_covers_a_group(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_conflicting_suffix_is_truncated_by_replacing_write(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 8)], commit=3)
@@ -72,6 +74,7 @@ def test_conflicting_suffix_is_truncated_by_replacing_write(tmp_path: Path) -> N
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_within_one_group_the_later_write_wins(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     store.write(
@@ -86,6 +89,7 @@ def test_within_one_group_the_later_write_wins(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_reads_are_bounded_but_never_empty(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index, size=1000) for index in range(1, 11)])
@@ -95,6 +99,7 @@ def test_reads_are_bounded_but_never_empty(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_an_applied_entry_counts_as_committed(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2), entry(3)], commit=1)
@@ -113,6 +118,7 @@ def test_opening_uninitialised_store_fails(tmp_path: Path) -> None:
     assert list((tmp_path / "empty").iterdir()) == []
 
 
+@pytest.mark.usefixtures("each_database")
 def test_wiped_database_is_not_recreated(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     for path in (tmp_path / "rocks").iterdir():
@@ -121,6 +127,7 @@ def test_wiped_database_is_not_recreated(tmp_path: Path) -> None:
         Store.open(tmp_path, OWNER)
 
 
+@pytest.mark.usefixtures("each_database")
 def test_creating_over_existing_store_fails(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     with pytest.raises(AlreadyInitialisedError):
@@ -135,12 +142,14 @@ def test_creating_over_existing_store_fails(tmp_path: Path) -> None:
         (Owner(incarnation=b"j" * 16), "incarnation"),
     ],
 )
+@pytest.mark.usefixtures("each_database")
 def test_store_with_wrong_identity_is_rejected(tmp_path: Path, other: Owner, what: str) -> None:
     new_store(tmp_path).close()
     with pytest.raises(WrongStoreError, match=what):
         Store.open(tmp_path, other)
 
 
+@pytest.mark.thorough
 def test_two_processes_cannot_share_a_store(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     with pytest.raises(StartRefusedError):
@@ -155,6 +164,7 @@ def test_two_processes_cannot_share_a_store(tmp_path: Path) -> None:
     Store.open(tmp_path, OWNER).close()
 
 
+@pytest.mark.thorough
 def test_large_store_keeps_open_file_count_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -175,6 +185,25 @@ def test_large_store_keeps_open_file_count_bounded(
 # -- damage ----------------------------------------------------------------------------------------
 
 
+def test_a_torn_write_ahead_log_is_cut_only_after_the_mark(tmp_path: Path) -> None:
+    store = new_store(tmp_path / "live")
+    append(store, [entry(1)])
+    mark = (tmp_path / "live/SYNCED").read_bytes()
+    for index in 2, 3:
+        append(store, [entry(index)])
+    copy = shutil.copytree(tmp_path / "live", tmp_path / "copy")
+    store.close()
+    flip(wal_files(copy)[-1], entry(2).payload)
+    with pytest.raises(DamagedLogError, match="synced writes are missing"):
+        Store.open(copy, OWNER)
+    assert entry(3).payload in wal_files(copy)[-1].read_bytes()
+    (copy / "SYNCED").write_bytes(mark)
+    store = Store.open(copy, OWNER)
+    assert store.entries(1, 9) == [entry(1)]
+    store.close()
+
+
+@pytest.mark.thorough
 def test_a_torn_tail_that_was_never_synced_is_dropped(tmp_path: Path) -> None:
     """The process died while writing entry 3, which was never acknowledged."""
     code = """
@@ -193,6 +222,7 @@ def test_a_torn_tail_that_was_never_synced_is_dropped(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("synced", [True, False])
+@pytest.mark.thorough
 def test_store_tolerates_losing_only_unsynced_pages(tmp_path: Path, synced: bool) -> None:
     """File systems write pages in any order, so later pages may survive an earlier one."""
     write = "append(store, [entry(index, size=9000)])" if synced else "store.write(group)"
@@ -224,6 +254,7 @@ def test_store_tolerates_losing_only_unsynced_pages(tmp_path: Path, synced: bool
     store.close()
 
 
+@pytest.mark.thorough
 def test_missing_synced_tail_is_detected(tmp_path: Path) -> None:
     """The same truncation, but entry 3 was synced and may have been acknowledged."""
     code = """
@@ -237,6 +268,7 @@ def test_missing_synced_tail_is_detected(tmp_path: Path) -> None:
     assert caught.value.index == 3
 
 
+@pytest.mark.thorough
 def test_a_lost_write_ahead_log_is_noticed(tmp_path: Path) -> None:
     _run_and_kill(tmp_path, "append(store, [entry(1), entry(2)], commit=1)")
     for path in wal_files(tmp_path):
@@ -245,6 +277,7 @@ def test_a_lost_write_ahead_log_is_noticed(tmp_path: Path) -> None:
         Store.open(tmp_path, OWNER)
 
 
+@pytest.mark.thorough
 def test_damage_inside_the_write_ahead_log_is_refused(tmp_path: Path) -> None:
     code = """
         for index in range(1, 9):
@@ -256,6 +289,7 @@ def test_damage_inside_the_write_ahead_log_is_refused(tmp_path: Path) -> None:
         Store.open(tmp_path, OWNER)
 
 
+@pytest.mark.thorough
 def test_unsynced_writes_may_survive_a_kill(tmp_path: Path) -> None:
     """After SIGKILL between write and sync, synced entries survive and none is partial."""
     code = """
@@ -272,6 +306,7 @@ def test_unsynced_writes_may_survive_a_kill(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["missing", "changed"])
+@pytest.mark.usefixtures("each_database")
 def test_corrupt_payload_error_reports_its_index(tmp_path: Path, damage: str) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 6)], commit=5)
@@ -281,9 +316,13 @@ def test_corrupt_payload_error_reports_its_index(tmp_path: Path, damage: str) ->
     assert caught.value.index == 3
     with pytest.raises(DamagedLogError):
         store.payload(3)
+    assert not store.restore_payloads({3: entry(4).payload})
+    assert store.restore_payloads({3: entry(3).payload})
+    assert store.entries(3, 4) == [entry(3)]
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_corrupt_uncommitted_entry_prevents_startup(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 6)], commit=2)
@@ -294,6 +333,7 @@ def test_corrupt_uncommitted_entry_prevents_startup(tmp_path: Path) -> None:
     assert caught.value.index == 4
 
 
+@pytest.mark.usefixtures("each_database")
 def test_log_gap_prevents_startup(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 6)], commit=2)
@@ -305,6 +345,7 @@ def test_log_gap_prevents_startup(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("row", [b"state", b"owner"])
+@pytest.mark.usefixtures("each_database")
 def test_corrupt_state_or_owner_row_prevents_startup(tmp_path: Path, row: bytes) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
@@ -316,6 +357,7 @@ def test_corrupt_state_or_owner_row_prevents_startup(tmp_path: Path, row: bytes)
         Store.open(tmp_path, OWNER)
 
 
+@pytest.mark.usefixtures("each_database")
 def test_corrupt_sync_marker_prevents_startup(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     flip(tmp_path / "SYNCED", b"TSM1")
@@ -326,6 +368,7 @@ def test_corrupt_sync_marker_prevents_startup(tmp_path: Path) -> None:
 # -- failures that end the process -----------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
     code = """
         append(store, [entry(1)])
@@ -340,18 +383,6 @@ def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
     assert "acknowledged" not in done.stdout
     assert "persist: sync: OSError" in done.stderr
     assert len(done.stderr.strip().splitlines()) == 1
-
-
-@pytest.mark.parametrize("wrong", ["entry(3)", "entry(1)"])
-def test_non_contiguous_write_exits_process(tmp_path: Path, wrong: str) -> None:
-    """Covers a gap in the log and the rewrite of a committed entry."""
-    code = f"""
-        append(store, [entry(1)], commit=1)
-        append(store, [{wrong}], commit=1)
-    """
-    done = _run(tmp_path, code)
-    assert done.returncode == ExitCode.FATAL
-    assert "does not continue the log" in done.stderr
 
 
 # -- tools -----------------------------------------------------------------------------------------

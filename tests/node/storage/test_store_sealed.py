@@ -25,8 +25,6 @@ from tallystick_node.storage.disk_space import total_bytes
 from tallystick_node.storage.row_encoding import index_key
 from tallystick_node.storage.segments import Segment
 
-pytestmark = pytest.mark.thorough
-
 LAST = 30
 TERMS = ((1, 1), (8, 2), (25, 3))
 
@@ -70,9 +68,11 @@ def read_all(store: Store) -> list[LogEntry]:
     return found
 
 
+@pytest.mark.usefixtures("each_database")
 def test_sealed_entries_are_read_like_others(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9, 10, 24)
+    store.free_rows(min_bytes=0)
     for _ in range(2):
         assert (store.is_whole, store.first_unsealed_index, store.last_index) == (True, 25, LAST)
         assert read_all(store) == each_entry()
@@ -84,6 +84,7 @@ def test_sealed_entries_are_read_like_others(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_sealing_removes_per_entry_metadata_rows(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9, 24)
@@ -93,6 +94,7 @@ def test_sealing_removes_per_entry_metadata_rows(tmp_path: Path) -> None:
     reopen(store, tmp_path).close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_unlisted_segment_files_are_ignored(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9)
@@ -105,6 +107,7 @@ def test_unlisted_segment_files_are_ignored(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_sealed_entries_are_committed(tmp_path: Path) -> None:
     """Applying Raft's internal entries leaves no row."""
     store = filled(tmp_path)
@@ -114,6 +117,7 @@ def test_sealed_entries_are_committed(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_log_prefix_never_stored_is_not_reported_as_damage(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9)
@@ -125,6 +129,7 @@ def test_log_prefix_never_stored_is_not_reported_as_damage(tmp_path: Path) -> No
     store.close()
 
 
+@pytest.mark.thorough
 def test_sealing_reclaims_database_space(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     for index in range(1, 41):
@@ -180,6 +185,7 @@ def free(store: Store) -> None:
 
 
 @pytest.mark.parametrize("when", CRASHES)
+@pytest.mark.thorough
 def test_crash_at_any_sealing_step_loses_no_entries(tmp_path: Path, when: str) -> None:
     code, open_from = CRASHES[when]
     done = subprocess.run(
@@ -217,6 +223,7 @@ def change(path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [lose, cut, change])
+@pytest.mark.usefixtures("each_database")
 def test_damaged_segment_is_detected_and_repaired(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
@@ -238,6 +245,7 @@ def test_damaged_segment_is_detected_and_repaired(
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_a_damaged_row_is_not_sealed(tmp_path: Path) -> None:
     store = filled(tmp_path)
     break_payload(store, 7, b"something else")
@@ -247,6 +255,7 @@ def test_a_damaged_row_is_not_sealed(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_database")
 def test_corrupt_segment_list_row_is_detected(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9)
@@ -258,6 +267,7 @@ def test_corrupt_segment_list_row_is_detected(tmp_path: Path) -> None:
         Store.open(tmp_path, OWNER)
 
 
+@pytest.mark.usefixtures("each_database")
 def test_releases_without_segments_refuse_the_store(tmp_path: Path) -> None:
     """Those releases read the marker first, and accept only version 1."""
     store = filled(tmp_path)

@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tallystick_core import build_block
+from tallystick_core import Kernel, build_block
+from tests.ledger.governance import membership_history as members
 from tests.node.access_tools import running_node
 from tests.node.pipeline_world import World, make_world
-from tests.node.store_tools import lacks_old_log, new_store
+from tests.node.store_tools import append, lacks_old_log, new_store
 
 from tallystick import AsyncClient, errors
 from tallystick.environment import Environment
@@ -18,9 +19,12 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import TimestampNs, new_envelope_id
 from tallystick_ledger.records import Tick
+from tallystick_node.applying.apply import apply_entry
 from tallystick_node.errors import DamagedSegmentError
-from tallystick_node.storage import Store
+from tallystick_node.storage import LogEntry, Store
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
+
+pytestmark = pytest.mark.usefixtures("disks")
 
 SECOND_NS = 1_000_000_000
 
@@ -69,7 +73,9 @@ async def _wait(sequence: int, timeout_s: float) -> None:
 @pytest.fixture
 def past(tmp_path: Path) -> Iterator[Past]:
     world, store = make_world(), new_store(tmp_path)
-    duplicate_lookup = DuplicateLookup(kernel=world.kernel, store=store, wait=_wait)
+    duplicate_lookup = DuplicateLookup(
+        kernel=world.kernel, store=store, wait=_wait, monotonic_s=float
+    )
     yield Past(world, store, duplicate_lookup)
     duplicate_lookup.close()
     store.close()
@@ -146,3 +152,22 @@ async def test_idle_ledger_ticks_to_resolve_expired_envelope(tmp_path: Path) -> 
                 await client.submit(late, deadline_s=20)
             assert node.kernel.status().min_next_timestamp_ns > late.valid_until_ns
             assert node.duplicate_lookup.undecided_until_ns == late.valid_until_ns
+
+
+async def test_a_late_resend_gets_the_result_of_the_same_envelope_only(tmp_path: Path) -> None:
+    ledger, store = members.Ledger(), new_store(tmp_path)
+    kernel, key = Kernel(ledger.genesis.encode()), members.NODES[1].ledger
+
+    def envelope(number: int, nonce: bytes = bytes(16), at_ms: int = members.START_MS) -> bytes:
+        own = new_envelope_id(at_ms, number.to_bytes(10)), at_ms * 10**6 + SECOND_NS
+        return seal(key, ledger.genesis.ledger_id, *own, Tick().encode(nonce))
+
+    for index, at_ms in enumerate([members.START_MS, members.START_MS + 86_400_000], 1):
+        envelopes = [envelope(each, at_ms=at_ms) for each in (1, 2)]
+        block = members.block.build(envelopes, at_ms * 10**6, 2 * index - 1, 3)
+        append(store, [LogEntry(index, 1, block)])
+        apply_entry(kernel, store, index, block)
+    lookup = DuplicateLookup(kernel=kernel, store=store, wait=_wait, monotonic_s=float)
+    same, other = await lookup.by_header([envelope(2), envelope(2, b"x" * 16)])
+    lookup.close()
+    assert (same.first_sequence, other) == (2, Code.TOO_LATE)

@@ -157,3 +157,44 @@ def test_an_expired_plan_whose_ledger_may_have_run_is_not_dropped_silently(world
     found = world.plan(3)
     assert world.run(3, DECIDE)[0]
     assert "is a fork" in describe_replacement(found, world.plan(3))
+
+
+def test_a_later_operators_signature_needs_the_proof_of_a_majority_of_the_nodes(world):
+    world.join(4)
+    world.pay_and_back_up(1)
+    world.lose_key_backups({1})
+    for party in (4, 1, 2):
+        world.says(party, DECIDE)
+    assert (world.plan(1).stage, world.plan(1).attested) == (Stage.ATTESTING, {2, 4})
+    world.says(1, "node-1", fails=True)
+    world.says(3, "node-3")
+    assert world.epoch_of(3)
+
+
+@pytest.mark.parametrize(
+    ("ahead_s", "fields", "is_joined"),
+    [
+        (200, {}, True),
+        (400, {}, False),
+        (-400, {}, False),
+        (0, {"before": bytes(32)}, False),
+        (0, {"last_sequence": 9}, False),
+    ],
+)
+def test_an_operator_does_not_join_a_plan_with_false_values(world, ahead_s, fields, is_joined):
+    world.says(1, DECIDE)
+    true = restore.Restoration.parse(world.plan(1).decision.text)
+    text = replace(true, time_ns=true.time_ns + ahead_s * 10**9, **fields).encode()
+    world.write_plan(1, [restore.sign(text, GENESIS, operator(1))])
+    world.says(2, DECIDE)
+    assert (world.plan(1).decision.text == text) == is_joined
+
+
+@pytest.mark.parametrize(("planner", "other"), [(1, 3), (3, 1)])
+def test_no_node_is_created_from_a_backup_with_another_end(world, planner, other):
+    world.pay_and_back_up(3)
+    world.run(planner, DECIDE)
+    world.send_backup(planner, 2)
+    world.run(2, DECIDE)
+    world.send_plan(2, other)
+    assert [world.run(x, f"node-{x}")[0] for x in (2, other)] == [True, False]
