@@ -153,10 +153,12 @@ def test_a_move_keeps_the_newer_log_and_all_that_it_cites(node, archive, disks):
     node.store.first_local_sequence = move.log.base.first_local_sequence
     node.lose("*02-*.epoch")
     with pytest.raises(ArchiveUnavailableError):
-        move.finish(ignore, ignore)
+        move.finish(ignore, ignore, ignore)
     assert node.store.base is None
     shutil.copytree(archive.path, node.storage.path, dirs_exist_ok=True)
-    move.finish(ignore, ignore)
+    bases = []  # excerpts are kept while the node still has the epochs
+    move.finish(lambda: bases.append(node.store.base), ignore, ignore)
+    assert bases == [None]
     disks.cut_power()
     store = node.store = Store.open(node.path, OWNER)
     attach(store, None, node.files)

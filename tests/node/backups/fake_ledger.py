@@ -10,6 +10,7 @@ from tests.ledger.governance import membership_history as members
 from tallystick.errors import ConnectionFailed
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_node import limits
+from tallystick_node.backups.files import blocks_from
 from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.epochs.notes import sign_epoch
 
@@ -60,7 +61,7 @@ class FakeLedger:
         pass
 
     def blocks(self, sequence, **_):
-        return [(block, b"") for block in self.log[sequence - 1 : self.size]]
+        return [(block, b"") for block in blocks_from(self.log[: self.size], sequence)]
 
     def notes(self, size, *, endpoints, **_):
         return [self.checkpoints[size - 1] for _ in endpoints]

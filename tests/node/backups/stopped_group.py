@@ -52,9 +52,9 @@ def _history():
 
 
 class Group(FakeLedger):
-    """Each block has one record. Node 4 joins with record 12, and 13 raises the quorum to 2.
+    """Ten blocks have one record each. Node 4 joins with block 12, and 13 raises the quorum to 2.
 
-    Epochs end with records 3, 7 and 11, and each has a snapshot.
+    Epochs end with blocks 3, 7 and 10, and each has a snapshot.
     """
 
     def __init__(self, folder):

@@ -53,6 +53,7 @@ def test_a_nodes_log_is_audited_from_a_signed_snapshot_if_possible(
     group.run_node(1, group.log[8:10], term=2, commit=8)
     assert append_log(group, 1) == [*range(first_audited, 11)]
     assert (size_of(group.path, group), Backup(group.path).contents.restore_count) == (10, 1)
+    assert [*group.path.glob("epochs/*.restored")]
 
 
 def test_a_shorter_forked_or_superseded_log_changes_nothing(group):

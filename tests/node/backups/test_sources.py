@@ -19,7 +19,11 @@ from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.checkpoints import Checkpoint, origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError, LastEpoch
-from tallystick_node.backups.used_decisions import UsedDecisions, record_restored_nodes
+from tallystick_node.backups.used_decisions import (
+    UsedDecisions,
+    record_restored_nodes,
+    restored_nodes,
+)
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
@@ -98,9 +102,16 @@ def test_reading_from_restored_nodes_binds_a_backup(backup, size):
     decisions = decide(backup)
     copy(backup, ledger := SplitLedger(size, (), (), (), decisions, decisions))
     assert ledger.read_from <= {"4"}
+    assert UsedDecisions.of(backup).can_withdraw == (size == 2 and not backup.contents.epoch)
     with pytest.raises(BackupError, match="follows the restore after record 2"):
         copy(backup, SplitLedger(4, (), (), ()), quorum=1)
     assert (backup.contents.tree.size, backup.restorations) == (size, decisions)
+
+
+def test_only_the_readable_nodes_of_the_same_decision_count(backup, restored, tmp_path):
+    with (tmp_path / "RESTORED_NODES").open("a") as file:
+        file.write("x 3")
+    assert [restored_nodes(backup, x) for x in (*restored, *decide(backup, 9))] == [(1, 3), ()]
 
 
 def test_a_failed_run_removes_no_decision(backup):

@@ -62,7 +62,7 @@ def test_the_next_run_discards_a_torn_end_but_stops_at_damage(group):
 
 @pytest.mark.parametrize(
     ("is_archive", "blocks_per_file", "commits"),
-    [(False, 99, [12, 13]), (False, 4, [4, 8, 11, 12, 13]), (True, 99, [4, 8, 12, 13])],
+    [(False, 99, [12, 13]), (False, 4, [4, 8, 11, 12, 13]), (True, 99, [4, 8, 11, 12, 13])],
 )
 def test_nodes_sign_each_full_file_epoch_and_membership_change(
     group, monkeypatch, is_archive, blocks_per_file, commits
@@ -90,6 +90,22 @@ def test_a_bucket_gets_a_file_for_each_commit_and_eight_are_merged(group, monkey
     slots = [[part.slot for part in each.contents.parts] for each in backups[6:]]
     assert (slots, size_of(group.path, group)) == ([[1, 2, 3, 4, 5, 6, 7], [9], [9, 10]], 9)
     backups[6].verify_checksums()  # a slow reader still finds its files
+
+
+@pytest.mark.parametrize(("block_count", "starts"), [(1, [1, 2, 3]), (99, [1])])
+def test_a_plain_backup_in_a_bucket_extends_only_a_small_file(
+    group, monkeypatch, block_count, starts
+):
+    monkeypatch.setattr(DirectoryStorage, "can_append", False)
+    monkeypatch.setattr(DirectoryStorage, "part_bytes", block_count * len(group.log[0]))
+    with closing(BackupWriter(backup := group.back_up(0))) as writer:
+        for index in range(3):
+            writer.add(retimed(group.log[index]), b"")
+            writer.roll_back()
+            writer.add(group.log[index], b"")
+            writer.commit(group.checkpoints[index])
+    assert [part.first_sequence for part in backup.contents.parts] == starts
+    assert size_of(group.path, group) == 3
 
 
 def test_an_audit_trusts_the_newest_intact_snapshot_that_is_signed_and_listed(group):

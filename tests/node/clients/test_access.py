@@ -103,3 +103,15 @@ def test_a_token_fits_the_clock_before_or_after_an_ignored_jump(expiry_s, is_val
     token = sign(SigningKey(KEY), bytes(32), "/a.B/C", b"", expiry_s * 10**9).encode()
     with nullcontext() if is_valid else pytest.raises(UnauthenticatedError):
         node.verify(token, "/a.B/C", b"")
+
+
+@pytest.mark.parametrize("scope", list(Scope))
+@pytest.mark.parametrize("principal", [ALICE, BOB], ids=["own", "other"])
+def test_lists_and_quotas_need_the_principal_and_a_scope(scope: Scope, principal: bytes) -> None:
+    for require, scopes in (
+        (access.require_principal_reader, SEE_ACCOUNTS),
+        (access.require_quota_reader, SEE_ENVELOPES),
+    ):
+        is_allowed = scope in scopes if principal == ALICE else scope is Scope.AUDIT
+        with nullcontext() if is_allowed else pytest.raises(DeniedError):
+            require(Reader(ALICE, scope), principal)

@@ -108,3 +108,16 @@ async def test_close_fails_pending_reads() -> None:
     for one in waiting:
         with pytest.raises(NoQuorumError):
             await one
+
+
+async def test_a_late_response_completes_no_read_of_the_retry() -> None:
+    asked: list[bytes] = []
+    reads = ReadBatcher(asked.append)
+    early = asyncio.create_task(reads.read_index())
+    await turn()
+    late = asyncio.create_task(reads.read_index())
+    await turn()
+    reads.leader_changed()
+    for context, index in zip([*asked], (7, 9), strict=True):
+        reads.complete_round(context, index)
+    assert (await early, await late) == (7, 9)

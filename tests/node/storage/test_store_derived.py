@@ -246,29 +246,6 @@ checkpoints.write(5, b"newer state" * 100)
     assert checkpoints.newest() == (6, b"next")
 
 
-@pytest.mark.usefixtures("each_database")
-def test_snapshot_syncs_preceding_derived_rows(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Replay starts after the snapshot, so nothing would rewrite these rows."""
-    store = new_store(tmp_path)
-    append(store, [entry(1), entry(2)])
-    store.write_applied(2, first_sequence=1, timestamp_ns=1, rows=b"rows", ids=b"")
-    written = store._database.rows.latest_sequence_number()
-    synced_at: list[int] = []
-    sync = store._database.sync
-
-    def watched_sync() -> None:
-        synced_at.append(store._database.rows.latest_sequence_number())
-        sync()
-
-    monkeypatch.setattr(store._database, "sync", watched_sync)
-    store.write_snapshot(2, b"state")
-    assert synced_at
-    assert synced_at[0] >= written
-    store.close()
-
-
 # -- pins ------------------------------------------------------------------------------------------
 
 

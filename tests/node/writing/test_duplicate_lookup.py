@@ -158,7 +158,7 @@ async def test_a_late_resend_gets_the_result_of_the_same_envelope_only(tmp_path:
     ledger, store = members.Ledger(), new_store(tmp_path)
     kernel, key = Kernel(ledger.genesis.encode()), members.NODES[1].ledger
 
-    def envelope(number: int, nonce: bytes = bytes(16), at_ms: int = members.START_MS) -> bytes:
+    def envelope(number: int, nonce: bytes = b"n" * 16, at_ms: int = members.START_MS) -> bytes:
         own = new_envelope_id(at_ms, number.to_bytes(10)), at_ms * 10**6 + SECOND_NS
         return seal(key, ledger.genesis.ledger_id, *own, Tick().encode(nonce))
 
