@@ -56,6 +56,8 @@ REPOSITORY_TESTS := tests/test_tidy.py tests/test_docs.py tests/project \
 PARTS ?=
 SUITE_FLAGS = $(if $(SET),--test-set=$(SET)) \
 	$(if $(REPORTS),--junitxml=$(REPORTS)/$@$(SET:%=-%).xml) $(PYTEST_FLAGS)
+# Modules, folders or areas for `make test-mutants`. Empty for all.
+MUTANTS ?=
 SEEDS ?= 1
 ECONOMY ?=
 BENCH ?= --nodes 3 --profile bulk --seconds 20
@@ -233,6 +235,11 @@ test-stored: build
 .PHONY: test-ageing
 test-ageing: build
 	@for seed in $(SEEDS); do $(BIN)/python -m tests.ageing --seed $$seed; done
+
+# Fails if the quick tests miss a generated fault in a module of tests/mutation/modules.toml.
+.PHONY: test-mutants
+test-mutants: build
+	@$(BIN)/python -m tests.mutation $(MUTANTS)
 
 # Disk failures under a running node, injected with libfiu.
 .PHONY: test-faults

@@ -44,6 +44,7 @@ PARTS: Final = {
     "external": f"test-external EXTERNAL_DATA={shlex.quote(EXTERNAL_DATA)}",
     "fuzzers": "fuzz-again",
     "ageing": "test-ageing",
+    "mutants": "test-mutants MUTANTS=",
 }
 INTERRUPTED: Final = 130
 

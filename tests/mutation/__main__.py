@@ -18,7 +18,7 @@ from functools import cache
 from itertools import accumulate
 from pathlib import Path
 
-import pytest
+from _pytest.config import ExitCode
 from tests import tiers
 from tests.mutation import workspace
 from tests.mutation.operators import instrument
@@ -37,11 +37,9 @@ def compile_modules(paths):
 
 
 def run_pytest(plugin, arguments, **variables):
-    """Returns whether no test failed."""
     variables |= {"PYTHONPATH": workspace.FOLDER / "startup", "MUTATION_CODE": workspace.CODE}
     command = [sys.executable, "-m", "pytest", "-q", "-p", f"tests.mutation.{plugin}", *arguments]
-    status = subprocess.call(command, cwd=ROOT, env=os.environ | variables)
-    return status in {pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}
+    return subprocess.call(command, cwd=ROOT, env=os.environ | variables)
 
 
 def python_files():
@@ -57,16 +55,21 @@ def words_of(text):
 
 
 def record(mutants, arguments):
-    """Runs quick tests, and returns the cost of each and the mutants that it can notice."""
+    """Runs quick tests. Returns the cost of each that has passed, with the mutants that it can
+    notice, and the modules in which a test has failed.
+    """
     with tempfile.TemporaryDirectory() as output:
-        if not run_pytest("recording", arguments, MUTATION_OUTPUT=output):
-            print("The tests that failed without a mutant are left out.")
+        status = run_pytest("recording", arguments, MUTATION_OUTPUT=output)
         lines = [x for file in Path(output).glob("*.jsonl") for x in file.read_text().splitlines()]
-    return {
-        test: (cost_s, [mutants[each].key for each in numbers])
-        for test, cost_s, numbers in map(json.loads, lines)
-        if numbers
-    }
+    if status not in {ExitCode.OK, ExitCode.TESTS_FAILED, ExitCode.NO_TESTS_COLLECTED}:
+        sys.exit("The recording did not finish.")
+    tests, failing = {}, set()
+    for test, has_failed, cost_s, numbers in map(json.loads, lines):
+        if has_failed:
+            failing.add(module_of(test))
+        elif numbers:
+            tests[test] = cost_s, [mutants[each].key for each in numbers]
+    return tests, failing
 
 
 def updated_recording(mutants, *, is_whole_run):
@@ -74,13 +77,15 @@ def updated_recording(mutants, *, is_whole_run):
     source = digest([*files.values(), *keys])
     saved = json.loads(workspace.RECORDING.read_text()) if workspace.RECORDING.exists() else None
     if saved is None or (is_whole_run and saved["source"] != source):
-        saved = {"source": source, "keys": keys, "tests": record(mutants, ["-n", "3"])}
+        saved, arguments = {"source": source, "keys": keys, "tests": {}}, ["-n", "3"]
     else:
         same = {path for path, _ in files.items() & saved["files"].items()}
         saved["tests"] = {x: y for x, y in saved["tests"].items() if module_of(x) in same}
-        if changed := [x for x in files if x not in same and tiers.has_quick_tests(ROOT / x)]:
-            saved["tests"] |= record(mutants, changed)
-    workspace.RECORDING.write_text(json.dumps(saved | {"files": files}))
+        arguments = [x for x in files if x not in same and tiers.has_quick_tests(ROOT / x)]
+    tests, failing = record(mutants, arguments) if arguments else ({}, set())
+    saved["tests"] |= tests
+    saved["files"] = files | dict.fromkeys(failing, "")  # so the next run records these again
+    workspace.RECORDING.write_text(json.dumps(saved))
     return saved
 
 
@@ -132,7 +137,7 @@ def try_mutants(numbered, planner):
     if trials := [each for each in trials if each[-1]]:
         workspace.PLAN.write_text(json.dumps({"trials": trials, "costs_s": planner.costs_s}))
         modules = sorted({module_of(test) for *_, tests in trials for test in tests})
-        if not run_pytest("trials", ["--capture=sys", *modules]):
+        if run_pytest("trials", ["--capture=sys", *modules]) != ExitCode.OK:
             sys.exit("The trials did not finish. Run the same command to resume.")
 
 

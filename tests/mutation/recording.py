@@ -1,4 +1,4 @@
-"""A pytest plugin that records, for each test that passes, the mutants that it can notice.
+"""A pytest plugin that records, for each test, the mutants that it can notice.
 
 Each worker writes one line of JSON for each test. A test's cost includes all of its fixtures, also
 those that an earlier test has set up, because it will later run alone.
@@ -42,10 +42,10 @@ def pytest_runtest_protocol(item):
     SWITCH.hits[:] = bytes(len(SWITCH.hits))
     _reports.clear()
     result = yield
-    if all(each.passed for each in _reports):
-        cost_s = sum(each.duration for each in _reports if each.when != "setup")
-        cost_s += sum(_fixture_costs_s.get(name, 0) for name in item.fixturenames)
-        numbers = [found.start() for found in re.finditer(b"\1", SWITCH.hits[:])]
-        with _OUTPUT.open("a") as file:
-            print(json.dumps([item.nodeid, round(cost_s, 3), numbers]), file=file)
+    cost_s = sum(each.duration for each in _reports if each.when != "setup")
+    cost_s += sum(_fixture_costs_s.get(name, 0) for name in item.fixturenames)
+    numbers = [found.start() for found in re.finditer(b"\1", SWITCH.hits[:])]
+    has_failed = any(each.failed for each in _reports)
+    with _OUTPUT.open("a") as file:
+        print(json.dumps([item.nodeid, has_failed, round(cost_s, 3), numbers]), file=file)
     return result

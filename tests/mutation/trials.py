@@ -16,6 +16,7 @@ import psutil
 import pytest
 from _pytest.runner import runtestprotocol
 from mutation_switch import SWITCH
+from tests.apps.gateway.prepared_database import prepared_files
 from tests.mutation.workspace import PLAN, Result, inputs, save_result
 
 _FORK = multiprocessing.get_context("fork")
@@ -31,6 +32,7 @@ def pytest_runtestloop(session):
     if session.testsfailed:
         return None  # pytest reports the errors of the collection
     plan, position = json.loads(PLAN.read_text()), _FORK.Value("i", 0)
+    prepared_files()  # once, instead of in each fork
     workers = [_Worker(session, plan, position) for _ in range(_WORKERS)]
     for worker in workers:
         worker.start()
