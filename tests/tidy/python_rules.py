@@ -158,6 +158,8 @@ OWN_CLOCK: Final = (
 )
 CLOCK_CALLS: Final = frozenset({"datetime.now", "time.time", "time.time_ns"})
 MACHINE_CALLS: Final = CLOCK_CALLS | {"os.urandom", "random.random"}
+# Mutation testing compiles the repository's own modules, and passes them between processes.
+COMPILES_OWN_CODE: Final = ("tests/mutation/*",)
 # These may read the genesis nodes, to display them or to build a membership or state.
 READS_FIRST_NODES: Final = (
     "cli/tallystick_admin/commands/genesis.py",
@@ -238,7 +240,7 @@ def no_assert(source: Source) -> Iterator[Finding]:
 
 def never_written(source: Source) -> Iterator[Finding]:
     """No pickle or similar modules, bare except, eval or exec."""
-    if not source.is_python:
+    if not source.is_python or matches(source.path, COMPILES_OWN_CODE):
         return
     for line, module in imported_names(source.nodes()):
         hit = _prefix_in(module, frozenset(BANNED_MODULES))

@@ -30,7 +30,7 @@ from tallystick.reading.history import AnyRecord, HistoryRecord
 from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements import _corrections, _sums
 from tallystick.statements._booking import Batch
-from tallystick.statements._tables import BILLS_VERSION, Tables, not_kept
+from tallystick.statements._tables import Tables, not_kept
 from tallystick.statements.statement import Columns, Statement, break_down, sum_up
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import (
@@ -195,7 +195,9 @@ class Projection:
             if version <= _PREVIOUS_VERSION:
                 with self._transaction():
                     self._upgrade()
-            if version != BILLS_VERSION:  # a running process of 0.9.0 can write any other file
+                    for account in self.accounts():
+                        _corrections.rebook(Tables(self._db, account))
+            elif version == _SLIM_VERSION:  # which a console of 0.9.0 can still write
                 self._rebook_returned_transfers()
         except (sqlite3.Error, OSError) as error:
             raise ConfigurationError(f"Failed to open {path}: {error}.") from error

@@ -227,6 +227,8 @@ class NodeArchive:
         with self._files.archive() as storage:
             lost = LostHistory.read(storage)
         if not lost.epochs:
+            if self._store.lost_ranges:
+                self._read_manifest()  # an unmounted archive withdraws no declaration
             return []
         return lost.record_ranges(Epochs(self._files.read, self.signer.summaries))
 

@@ -38,18 +38,19 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import keep_old_citations
-from tallystick_node.archive.install import Staged, first_copied_epoch, install
+from tallystick_node.archive.install import Staged, first_copied_epoch, install, kept_days
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog
 from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, blocks_from
 from tallystick_node.backups.used_decisions import UsedDecisions
 from tallystick_node.backups.writer import BackupWriter
-from tallystick_node.config import NodeConfig
+from tallystick_node.config import ArchiveSettings, NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
 from tallystick_node.epochs.notes import RESTORED_RUNS, parse_members
 from tallystick_node.epochs.replay import EpochReplay
+from tallystick_node.epochs.signed_chain import stored_notes
 from tallystick_node.errors import (
     AlreadyInitialisedError,
     StartRefusedError,
@@ -146,8 +147,8 @@ def restore_node(
         if log is not None:
             staged = Staged(log, members)
             staged.download(on_downloaded, lambda: None)
-            if config.archive and config.archive.keep_days < CORRECTABLE_LOG_DAYS:
-                store.advance_short_log_stage(ShortLogStage.PREPARED)
+            if config.archive and _copied_days(config.archive, backup) < CORRECTABLE_LOG_DAYS:
+                store.advance_short_log_stage(ShortLogStage.AGREED)
             install(store, staged)
             store.old = log
         write_restored_log(directory, store, blocks, on_written)
@@ -222,8 +223,14 @@ def _log_before_snapshot(config: NodeConfig, backup: Backup, snapshot: int) -> A
             f"{source}, or pass --full"
         )
     files = EpochFiles(config.directory / DATABASE_DIRECTORY, lambda: source, always_waits=True)
-    first = first_copied_epoch(source, summaries, config.archive.keep_days, time.time_ns())
+    keep_days = _copied_days(config.archive, backup)
+    first = first_copied_epoch(source, summaries, keep_days, time.time_ns())
     return ArchivedLog.ending_with(files, summaries, first, RESTORED_RUNS, is_restored=True)
+
+
+def _copied_days(settings: ArchiveSettings, backup: Backup) -> int:
+    is_agreed = any(note.allows_short_logs for note in stored_notes(backup.storage, ()))
+    return kept_days(settings.keep_days, is_agreed=is_agreed)
 
 
 def _has_file(storage: Storage, path: str) -> bool:

@@ -9,7 +9,7 @@ import hashlib
 import io
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import groupby
 from operator import itemgetter
@@ -46,7 +46,8 @@ class Evidence:
 
     @classmethod
     def of_note(cls, signed: SignedEpoch) -> Self:
-        return cls(FileKind.NOTE, signed.number, signed.encode())
+        """Leaves out `allows_short_logs`, or 0.9.0 would look for a copy with another name."""
+        return cls(FileKind.NOTE, signed.number, replace(signed, allows_short_logs=False).encode())
 
     @classmethod
     def of_members(cls, file: MembersFile, restore_count: int) -> Self:

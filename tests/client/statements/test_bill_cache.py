@@ -181,10 +181,10 @@ def test_a_returned_transfer_is_not_revenue(tmp_path, cache, is_of_0_9, monkeypa
         for selection, net in (sold, 9), (transferred, 70):
             for by in Dimension.MODEL, Dimension.CUSTOMER, Dimension.PROVIDER:
                 assert sum(reports.net_amounts(kept, selection, by).values()) == net
-    scans = []  # a running `follow` of 0.9.0 can still write a converted file, unless it is slim
+    scans = []
     monkeypatch.setattr(_corrections, "find_misbooked", scans.append)
     cache.open(opened).close()
-    assert bool(scans) == (cache is Cache.FULL)
+    assert not scans
 
 
 @pytest.mark.thorough

@@ -132,6 +132,15 @@ def test_nodes_with_two_days_still_need_97_days_in_the_archive(site, monkeypatch
         client.payments.refund(site.payments[5], 1)
 
 
+@pytest.mark.usefixtures("site")
+def test_a_restore_copies_97_days_until_the_nodes_have_agreed(monkeypatch):
+    monkeypatch.setenv("TALLYSTICK_ARCHIVE__KEEP_DAYS", "2")
+    shutil.rmtree(NODE)
+    run(RESTORE)
+    assert [*NODE.glob("db/epochs/*04-*.epoch")]
+    assert (NODE / "db/SYNCED").read_bytes()[:4] != b"TSM4"
+
+
 def test_a_first_statement_works_with_two_days_and_no_archive(site, monkeypatch):
     monkeypatch.setenv("TALLYSTICK_ARCHIVE__KEEP_DAYS", "2")
     with running() as node:

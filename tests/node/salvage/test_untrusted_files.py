@@ -55,6 +55,12 @@ def restored_at(backup, size, clock_error_ns=0):
     return ledger
 
 
+def test_a_notes_copy_has_the_name_that_0_9_looks_for():
+    ledger = FakeLedger(22)
+    note = ledger.sign(1, ledger.built[4])
+    assert Evidence.of_note(replace(note, allows_short_logs=True)) == Evidence.of_note(note)
+
+
 @pytest.mark.parametrize("has_manifest", [True, False])
 @pytest.mark.parametrize("note", ["none", "minority", "of the true chain"])
 def test_a_forged_snapshot_cannot_hide_behind_lost_history(backup, note, has_manifest):

@@ -195,7 +195,11 @@ async def no_leader_orders_a_refund_that_was_refused_as_lost(simulation: Simulat
     await _require_wait(simulation, lost)
     archive.down_for = (2,)
     await _require_refusal(simulation, lost)
+    mounted = {**archive.files}
+    archive.files.clear()
+    await simulation.sleep(3 * POLL_S)
     archive.go_down()
+    archive.files.update(mounted)
     for node in simulation.members:
         node.crash(loses_all=True)
         node.start()
