@@ -71,7 +71,7 @@ class _Instrumenter(ast.NodeTransformer):
                 parent, function = self._parents[-1], self._scopes[-1]
                 changes = (
                     *_dropped_branches(node, parent, function),
-                    *_dropped_parts(node, function),
+                    *_dropped_parts(node, parent, function),
                 )
                 switches = [(self._add(each), copy.deepcopy(each.replacement)) for each in changes]
             self._parents.append(node)
@@ -121,10 +121,10 @@ def _dropped_branches(node: ast.AST, parent: ast.AST, function: ast.AST) -> Iter
             yield _Change("guard", node, ast.Constant(value=True), "false")
 
 
-def _dropped_parts(node: ast.AST, function: ast.AST) -> Iterator[_Change]:
+def _dropped_parts(node: ast.AST, parent: ast.AST, function: ast.AST) -> Iterator[_Change]:
     match node:
         case ast.BoolOp() if not isinstance(node.values[-1], (ast.Constant, *_COLLECTIONS)):
-            yield from _dropped_clauses(node, function)
+            yield from _dropped_clauses(node, parent, function)
         case ast.Expr(ast.Call() as call) | ast.Expr(ast.Await(ast.Call() as call)):
             if not ast.unparse(call).startswith("super()"):
                 yield _Change("call", call, ast.Pass(), "reached", call.func)
@@ -138,9 +138,12 @@ def _dropped_parts(node: ast.AST, function: ast.AST) -> Iterator[_Change]:
                 yield _Change("operand", second, first, "reached")
 
 
-def _dropped_clauses(node: ast.BoolOp, function: ast.AST) -> Iterator[_Change]:
-    probe = "false" if isinstance(node.op, ast.And) else "true"
+def _dropped_clauses(node: ast.BoolOp, parent: ast.AST, function: ast.AST) -> Iterator[_Change]:
+    is_condition = node is getattr(parent, "test", None) or node in getattr(parent, "ifs", ())
     for each in node.values:
+        probe = "false" if isinstance(node.op, ast.And) else "true"
+        if each is node.values[-1] and not (is_condition or isinstance(each, ast.Compare)):
+            probe = "reached"  # its value is the result, whether true or false
         if not _is_required_by_types(each, function):
             rest = _without(node.values, each)
             yield _Change("clause", each, ast.BoolOp(node.op, rest) if rest[1:] else rest[0], probe)
