@@ -195,6 +195,8 @@ MAX_MANIFEST_BYTES: Final = 512 * _KIB
 MAX_WAL_BYTES: Final = 512 * _MIB
 # Evict the synced WAL from the page cache, at most once per second, after this much growth.
 CACHED_WAL_BYTES: Final = 4 * _MIB
+# How often free memory goes back to the system. Using it again then costs page faults.
+TRIM_HEAP_S: Final = 60.0
 # The amount of log to read at a time.
 READ_CHUNK_BYTES: Final = 4 * _MIB
 # A segment ends at the entry that reaches either limit. Both are part of the format, since all

@@ -4,6 +4,7 @@ On Linux, each function makes exactly the call that it is named for. Production 
 macOS, RocksDB's fsync does not reach the disk.
 """
 
+import ctypes
 import os
 import socket
 from pathlib import Path
@@ -35,6 +36,12 @@ def evict_from_page_cache(descriptor: int, size_bytes: int = 0) -> None:
     """Drops the start of a file from the page cache, or all of it if `size_bytes` is 0."""
     if hasattr(os, "posix_fadvise"):
         os.posix_fadvise(descriptor, 0, size_bytes, os.POSIX_FADV_DONTNEED)
+
+
+def trim_heap() -> None:
+    """Returns the allocator's free pages to the system, if the allocator is glibc's."""
+    if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        malloc_trim(ctypes.c_size_t(0))
 
 
 def set_user_timeout(connection: socket.socket, timeout_ms: int) -> None:

@@ -21,9 +21,10 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.errors import RemovedError
 from tallystick_node.fatal_errors import ExitCode, fatal
-from tallystick_node.limits import FEW_CONNECTIONS, STOP_START_S, VITALS_INTERVAL_S
+from tallystick_node.limits import FEW_CONNECTIONS, STOP_START_S, TRIM_HEAP_S, VITALS_INTERVAL_S
 from tallystick_node.logs import configure_logs
 from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.portability import trim_heap
 from tallystick_node.process_setup import max_client_connections, reexec_process
 
 log = structlog.get_logger(__name__)
@@ -51,6 +52,7 @@ async def serve(directory: Path) -> bool:
     await node.start(scrubber.open)
     watchdog.cancel()
     scrubber.start(node.replica.alarm)
+    trimming = loop.create_task(_trim_heap_periodically())
     has_left, has_staged, table = False, False, b""
     while not (stop.is_set() or has_left or has_staged or table):
         with suppress(TimeoutError):
@@ -59,6 +61,7 @@ async def serve(directory: Path) -> bool:
         has_left = node.replica.eligibility.may_leave()
         has_staged = node.archive is not None and node.archive.staged is not None
         table = rotated_node_table(directory, _membership_view(node))
+    trimming.cancel()
     await scrubber.stop()
     await node.stop()
     if has_left:
@@ -73,6 +76,13 @@ async def _exit_when_stopped(stop: asyncio.Event) -> None:
     await stop.wait()
     await asyncio.sleep(STOP_START_S)
     fatal("start", "interrupted by a signal", ExitCode.OK)
+
+
+async def _trim_heap_periodically() -> None:
+    """Each of glibc's arenas would otherwise stay at its own peak, and they peak in turn."""
+    while True:
+        await asyncio.sleep(TRIM_HEAP_S)
+        await asyncio.to_thread(trim_heap)
 
 
 def _membership_view(node: Node) -> MembershipView:

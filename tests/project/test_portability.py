@@ -13,6 +13,7 @@ from tests.apps.gateway import processes
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.portability import resident_bytes, trim_heap
 
 pytestmark = pytest.mark.thorough
 
@@ -104,6 +105,14 @@ def test_the_demo_runs_without_the_calls_that_only_linux_has(tmp_path):
     subprocess.run([sys.executable, "-c", is_hidden], env=variables, check=True)
     demo = [Path(sys.executable).with_name("tallystick"), "demo", "--requests", "200"]
     subprocess.run(demo, cwd=tmp_path, env=variables, check=True)
+
+
+def test_free_memory_between_live_objects_returns_to_the_system():
+    blocks = [b"x" * (64_000 + each) for each in range(1_000)]
+    blocks[:] = blocks[::10]  # frees 58 MB
+    before_bytes = resident_bytes()
+    trim_heap()
+    assert before_bytes - resident_bytes() > 40 * 10**6
 
 
 def test_only_one_module_of_the_node_has_calls_that_macos_lacks(repository_root):
