@@ -103,7 +103,10 @@ class Place:
         return await self.post(gateway, "chat/completions", {"messages": HELLO} | fields)
 
     def pass_time(self, seconds: int) -> None:
-        """Advances the ledger's clock and the gateway's timers."""
+        """Advances the ledger's clock and the gateway's timers.
+
+        Give the gateway the cluster's clock too, or its read tokens expire after half a minute.
+        """
         self.ahead_ns += seconds * 10**9
         self.market.cluster.loop_clock.advance_s(seconds)
 
@@ -170,3 +173,10 @@ async def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         made.api_key = made.key_for(payer, "ann")
         yield made
         await market.client.close()
+
+
+@pytest.fixture
+def long_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests without an outage. gRPC's deadlines use real time, which a stall does not stop."""
+    for name in ("PROBE_DEADLINE_S", "RESERVE_DEADLINE_S", "RECEIPT_WAIT_S", "DATABASE_TIMEOUT_S"):
+        monkeypatch.setattr(limits, name, 60)

@@ -15,8 +15,6 @@ from tallystick_gateway import ApiKeys, Restrictions, limits
 
 __all__ = ["hook"]  # fixtures
 
-pytestmark = pytest.mark.extended
-
 USAGE = {"prompt_tokens": 7, "completion_tokens": 5}
 
 
@@ -35,6 +33,7 @@ async def test_non_streaming_call_is_reserved_charged_and_reports_its_cost(
     assert place.charged == [(7, 5, CaptureSource.PROVIDER_REPORTED)]
 
 
+@pytest.mark.extended
 async def test_response_without_usage_is_charged_by_length(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         await proxy.answer(await proxy.ask(), answer("x" * 20))
@@ -93,6 +92,7 @@ async def test_failed_call_is_free_and_releases_its_hold(hook: ModuleType, place
     assert place.earned == 0
 
 
+@pytest.mark.extended
 async def test_restarted_request_has_only_one_hold(hook: ModuleType, place: Place) -> None:
     """LiteLLM restarts a request to try another model, and drops the hook's saved state."""
     async with running(hook, place) as proxy:
@@ -107,6 +107,7 @@ async def test_restarted_request_has_only_one_hold(hook: ModuleType, place: Plac
         assert place.held == 0
 
 
+@pytest.mark.extended
 async def test_request_that_ends_without_a_callback_releases_its_hold(
     hook: ModuleType, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +117,7 @@ async def test_request_that_ends_without_a_callback_releases_its_hold(
         await until(lambda: place.held == 0)
 
 
+@pytest.mark.extended
 async def test_forged_client_metadata_cannot_affect_a_call(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         data = await proxy.ask(metadata={"tallystick": {"cost": "0"}, "mine": 1}, user="ann")
@@ -149,6 +151,7 @@ async def test_request_with_unbounded_cost_is_rejected(
         assert place.held == 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("stream", "sent", "forwarded"),
     [(True, 0.2, 15), (True, 40, 40), (True, 10**9, 600), (True, "1", None), (False, 40, None)],
@@ -164,6 +167,7 @@ async def test_client_retries_are_ignored_and_short_timeouts_are_raised(
         await proxy.fail(data)
 
 
+@pytest.mark.extended
 async def test_payment_errors_match_the_gateways_errors(
     hook: ModuleType, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

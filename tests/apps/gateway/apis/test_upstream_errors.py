@@ -172,7 +172,6 @@ async def test_a_slow_start_gets_keep_alives_and_then_errors_as_events(
     assert reply.text.index(keep_alive) < reply.text.index(failure)
 
 
-@pytest.mark.thorough
 async def test_a_full_journal_is_reported_and_serves_nothing_unrecorded(place, monkeypatch):
     def write(file, data):
         if os.fstat(file).st_ino == (place.directory / "journal").stat().st_ino:

@@ -29,6 +29,7 @@ async def call_often(client: openai.AsyncOpenAI, times: int) -> None:
         await call(client)
 
 
+@pytest.mark.thorough
 async def test_route_without_prices_uses_the_current_rate_card(place: Place) -> None:
     async with Gateway(place.settings(BY_CARD)) as gateway, place.client(gateway) as client:
         await call(client)
@@ -38,6 +39,7 @@ async def test_route_without_prices_uses_the_current_rate_card(place: Place) -> 
     assert place.earned == PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
 
+@pytest.mark.thorough
 async def test_new_prices_need_no_restart_and_fail_no_call(place: Place, behind_ns) -> None:
     shop = place.shop
     lines = [shop.line("m-small", "input", 10**6), shop.line("m-small", "output", 10**7)]

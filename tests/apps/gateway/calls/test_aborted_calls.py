@@ -11,7 +11,7 @@ from tallystick_gateway.apis import APIS
 
 PROMPTS = {"messages": HELLO, "input": "Hello!", "prompt": "Hello!"}
 USAGE = {"usage": {"input_tokens": 77, "output_tokens": 0}}
-EACH_API = pytest.mark.parametrize("api", [x for x, api in APIS.items() if api.generates])
+GENERATING = [x for x, api in APIS.items() if api.generates]
 
 
 def aborted_body(api, text):
@@ -52,20 +52,20 @@ async def call(place, gateway, api, is_stream):
     return await place.post(gateway, api, {field: PROMPTS[field], "stream": is_stream})
 
 
-@EACH_API
-async def test_only_delivered_output_makes_an_aborted_call_cost_anything(place, api):
+async def test_only_delivered_output_makes_an_aborted_call_cost_anything(place):
     async with Gateway(place.settings()) as gateway:
-        for place.model.raw, is_stream in undelivered(api):
-            reply = await call(place, gateway, api, is_stream)
-            assert (reply.status, "Half" in reply.text, place.earned) == (502, False, 0)
-        place.model.raw = aborted_stream(api, "Half")
-        reply = await call(place, gateway, api, is_stream=True)
-    assert "Half" in reply.text
-    assert "aborted" in reply.events[-1]["error"]["message"]
-    assert ([each[:2] for each in place.charged], place.held) == ([(77, 1)], 0)
+        for api in GENERATING:
+            for place.model.raw, is_stream in undelivered(api):
+                reply = await call(place, gateway, api, is_stream)
+                assert (reply.status, "Half" in reply.text) == (502, False), place.model.raw
+            place.model.raw = aborted_stream(api, "Half")
+            reply = await call(place, gateway, api, is_stream=True)
+            assert "Half" in reply.text
+            assert "aborted" in reply.events[-1]["error"]["message"]
+    assert ([each[:2] for each in place.charged], place.held) == ([(77, 1)] * len(GENERATING), 0)
 
 
-@EACH_API
+@pytest.mark.parametrize("api", GENERATING)
 @pytest.mark.thorough
 async def test_an_aborted_call_falls_back(place, api):
     async with fake_model.running() as other:

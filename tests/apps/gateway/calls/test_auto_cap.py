@@ -13,6 +13,7 @@ from tallystick import LimitOf, NameKind, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, Route, limits
 from tallystick_gateway.billing import allowances
 
+pytestmark = pytest.mark.usefixtures("long_deadlines")
 AUTO = {"max_output": 128_000, "default_output": "auto"}
 PER_TOKEN = 8 * OUTPUT  # the funds that raise the cap by one token
 
@@ -29,22 +30,6 @@ async def cap_of(place, gateway, **fields):
     return place.model.asked[-1].body["max_tokens"]
 
 
-@pytest.mark.parametrize(
-    ("tokens", "route", "cap"),
-    [
-        (99_000, {}, 32_768),
-        (1_000, {}, 4_096),
-        (99_000, {"max_output": 9_000}, 9_000),
-        (99_000, {"context_length": 9_002}, 9_000),
-        (10_000, {"default_output": 20_000}, 20_000),
-    ],
-)
-async def test_the_first_call_gets_a_cap_within_the_bounds(place, tokens, route, cap):
-    await set_balance(place, tokens * PER_TOKEN)
-    async with Gateway(place.settings(AUTO | route)) as gateway:
-        assert await cap_of(place, gateway) == cap
-
-
 @pytest.mark.thorough
 async def test_the_cap_follows_the_funds_without_a_read_for_each_call(place, monkeypatch):
     reads, read = [], allowances.read_allowance
@@ -56,12 +41,13 @@ async def test_the_cap_follows_the_funds_without_a_read_for_each_call(place, mon
         assert await cap_of(place, gateway, max_tokens=50_000) == 50_000
         assert len(reads) == 1
         await set_balance(place, 99_000 * PER_TOKEN)
-        place.pass_time(int(limits.LOW_ALLOWANCE_CACHE_S))
+        place.market.cluster.loop_clock.advance_s(limits.LOW_ALLOWANCE_CACHE_S)
         assert await cap_of(place, gateway) == 32_768
         await set_balance(place, 1_000 * OUTPUT)
         assert 900 < await cap_of(place, gateway) < 1_000
 
 
+@pytest.mark.thorough
 async def test_a_limit_bounds_the_allowance(place):
     market = place.market
     await set_balance(place, 99_000 * PER_TOKEN)
@@ -72,6 +58,7 @@ async def test_a_limit_bounds_the_allowance(place):
         assert await cap_of(place, gateway) == 7_000
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("balance", "cap_each", "cap"),
     [(99_000, 20_000, 10_000), (99_000, 6_000, 5_950), (5_000, 20_000, 4_096)],

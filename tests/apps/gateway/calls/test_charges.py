@@ -48,7 +48,11 @@ async def cancel(place, gateway, path, body, tokens):
     await until(lambda: place.held == 0)
 
 
-@pytest.mark.parametrize("route", [AT_END, {"running_usage": True}], ids=["default", "running"])
+@pytest.mark.parametrize(
+    "route",
+    [AT_END, pytest.param({"running_usage": True}, marks=pytest.mark.thorough)],
+    ids=["default", "running"],
+)
 async def test_charge_matches_reported_usage_for_every_server_and_api(place, route):
     model = place.model
     model.cached_tokens, model.reasoning, model.longer_choices = 30, 3, 1
@@ -141,8 +145,9 @@ async def test_output_beyond_the_cap_extends_the_hold(place):
     assert 2 <= len(place.sent(Extend)) <= 6
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("path", PROMPTS)
+@pytest.mark.parametrize(
+    "path", [x if x == CHAT else pytest.param(x, marks=pytest.mark.thorough) for x in PROMPTS]
+)
 async def test_output_is_limited_to_the_hold_if_extension_fails(place, path, caplog):
     place.model.tokens, place.model.ignores_cap, place.model.prompt_tokens = 700, True, 200
     async with Gateway(place.settings(AT_END)) as gateway:
@@ -232,7 +237,6 @@ async def test_a_key_that_keeps_abandoning_calls_gets_429(place):
     assert 1 <= int(reply.headers["retry-after"]) <= 60
 
 
-@pytest.mark.thorough
 async def test_a_call_without_output_costs_only_a_reported_prompt(place):
     role = 'data: {"choices": [{"delta": {"role": "assistant", "content": ""}}]}\n\n'
     end = 'data: {"choices": [{"finish_reason": "stop"}], "usage": %s}\n\n'

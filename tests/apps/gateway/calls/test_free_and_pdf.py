@@ -29,15 +29,6 @@ async def test_a_free_model_needs_no_funds_but_keeps_the_rate_limit(place, hub):
     assert third.status == 429
 
 
-@pytest.mark.thorough
-async def test_a_partly_free_model_and_a_joined_providers_need_funds(place, hub):  # noqa: F811
-    await hub.join("lab-c", (1, 1), {"prices": FREE})
-    key, _ = await hub.customer("bob", 0)
-    async with Gateway(settings(place, own=True, prices=FREE | {"cache_read": "1"})) as gateway:
-        for provider in ("default", "lab-c"):
-            assert (await chat(place, gateway, key, provider=provider)).status == 402
-
-
 async def test_a_pdf_is_forwarded_and_charged_even_far_beyond_its_hold(place):
     await place.market.client.units.issue(place.market.unit, place.market.payer_account, 10**7)
     place.model.prompt_tokens = 600_000

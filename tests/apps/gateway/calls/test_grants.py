@@ -17,6 +17,7 @@ from tallystick_gateway.billing import allowances, payer
 from tallystick_gateway.billing.grants import Funds, is_trial
 from tallystick_ledger.records import Extend, Reserve
 
+pytestmark = pytest.mark.usefixtures("long_deadlines")
 AUTO = {"max_output": 128_000, "default_output": "auto"}
 
 
@@ -53,9 +54,8 @@ def reads(monkeypatch):
     return made
 
 
-@pytest.mark.parametrize(
-    "route", [AUTO, pytest.param({"max_output": 32_768}, marks=pytest.mark.thorough)]
-)
+@pytest.mark.thorough
+@pytest.mark.parametrize("route", [AUTO, {"max_output": 32_768}])
 async def test_default_calls_spend_a_whole_trial(place, route):
     await leave_only(place, 0)
     await give(place, 10_000)
@@ -69,6 +69,7 @@ async def test_default_calls_spend_a_whole_trial(place, route):
     assert 9_500 < place.earned <= 10_000
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("own", "grants", "largest"),
     [
@@ -79,12 +80,7 @@ async def test_default_calls_spend_a_whole_trial(place, route):
             [{"providers": [b"x" * 16]}, {"models": [b"x" * 16]}, {"regions": [b"x" * 16]}],
             1_000,
         ),
-        pytest.param(
-            0,
-            [{"ratio": "0.33"}, {"ratio": "0.67", "cap": 6_700}],
-            10_000,
-            marks=pytest.mark.thorough,
-        ),
+        (0, [{"ratio": "0.33"}, {"ratio": "0.67", "cap": 6_700}], 10_000),
     ],
 )
 async def test_a_refusal_gives_true_advice(place, own, grants, largest):
@@ -120,8 +116,11 @@ async def test_a_grant_that_excludes_the_seller_as_a_related_party_does_not_coun
         assert len(place.sent(Reserve)) == before + 1
 
 
+@pytest.mark.thorough
 async def test_a_new_grant_counts_until_it_expires(place, reads):
-    async with Gateway(place.settings({"max_output": 9_000})) as gateway:
+    async with Gateway(
+        place.settings({"max_output": 9_000}), environment=place.market.surroundings
+    ) as gateway:
         assert [(await place.chat(gateway)).status for _ in range(2)] == [200] * 2
         assert len(reads) == 1
         await leave_only(place, 0)
@@ -148,6 +147,7 @@ async def test_a_refusal_for_another_model_leaves_the_grant_usable(place):
     assert credit["expires_at"] == pytest.approx(place.market.client.now_ns() / 1e9 + 3_600, abs=99)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fields", [{}, {"max_tokens": 500}])
 async def test_calls_wait_for_credit_that_another_call_holds(place, fields):
     await leave_only(place, 0)
@@ -185,7 +185,7 @@ async def test_a_grown_hold_reveals_a_new_discount(place):
     async with Gateway(place.settings({"max_output": 9_000})) as gateway:
         await place.chat(gateway, max_tokens=1)
         await give(place, 10**6, "0.2")
-        place.pass_time(int(limits.LOW_ALLOWANCE_CACHE_S))
+        place.market.cluster.loop_clock.advance_s(limits.LOW_ALLOWANCE_CACHE_S)
         await place.chat(gateway, max_tokens=1)
         assert len(place.sent(Extend)) == 1
         await leave_only(place, 500)  # too little for the larger hold
@@ -202,6 +202,7 @@ async def test_only_the_sellers_short_full_grant_is_a_trial(place):
     assert not any(is_trial(x, market.payer.principal) for x in grants)
 
 
+@pytest.mark.thorough
 async def test_calls_with_enough_credit_need_no_read(place, reads):
     await leave_only(place, 0)
     await give(place, 100_000)
@@ -212,6 +213,7 @@ async def test_calls_with_enough_credit_need_no_read(place, reads):
     assert len(reads) == 1
 
 
+@pytest.mark.thorough
 async def test_a_top_up_ends_the_low_caps_of_a_trial(place):
     market = place.market
     await leave_only(place, 0)
@@ -226,6 +228,7 @@ async def test_a_top_up_ends_the_low_caps_of_a_trial(place):
     assert after >= 4_096
 
 
+@pytest.mark.thorough
 async def test_credit_that_is_released_just_after_a_refusal_is_used(place, monkeypatch):
     market, read = place.market, payer.read_grants
     await leave_only(place, 0)
@@ -243,6 +246,7 @@ async def test_credit_that_is_released_just_after_a_refusal_is_used(place, monke
         assert (await place.chat(gateway, max_tokens=500)).status == 200
 
 
+@pytest.mark.thorough
 async def test_a_failed_search_for_grants_is_repeated(place, monkeypatch):
     async def fail(*_):
         raise ConnectionFailed("No node responded.")
@@ -252,12 +256,13 @@ async def test_a_failed_search_for_grants_is_repeated(place, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(allowances, "read_grants", fail)
             await place.chat(gateway)
-        place.pass_time(int(limits.LOW_ALLOWANCE_CACHE_S))
+        place.market.cluster.loop_clock.advance_s(limits.LOW_ALLOWANCE_CACHE_S)
         await place.chat(gateway)
     first, second = place.sent(Reserve)
     assert second.maximum >= first.maximum + 100 * OUTPUT
 
 
+@pytest.mark.thorough
 async def test_grants_that_add_up_to_the_whole_need_no_balance_for_rounding(place):
     await leave_only(place, 0)
     for ratio in ("0.333333", "0.666667"):
@@ -266,6 +271,7 @@ async def test_grants_that_add_up_to_the_whole_need_no_balance_for_rounding(plac
         assert (await place.chat(gateway)).status == 200
 
 
+@pytest.mark.thorough
 async def test_room_to_grow_leaves_funds_for_other_calls(place):
     await leave_only(place, 0)
     await give(place, 10_000)

@@ -2,17 +2,34 @@
 
 import json
 import logging
+import time
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+from tests.apps.gateway.prepared_database import copy_empty_database
 
-from tallystick import ConfigurationError, MandateRow, ProtocolError
+from tallystick import (
+    Code,
+    ConfigurationError,
+    Kind,
+    MandateRow,
+    ProtocolError,
+    Receipt,
+    RecordRefused,
+)
 from tallystick.reading.cursors import Cursor, Restore, combine
 from tallystick.statements._expiries import Expiry, mandate_expiry
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
-from tallystick_gateway.calls.mandates import _ReceivedMandates, find_renewal, find_repeat
+from tallystick_gateway.billing.payer import Payee, Payer
+from tallystick_gateway.calls.mandates import (
+    MandateRenewals,
+    _ReceivedMandates,
+    find_renewal,
+    find_repeat,
+)
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind
 from tallystick_gateway.monitoring.watchdog import MAX_LISTED, CheckResults
@@ -142,5 +159,103 @@ async def test_all_mandates_are_listed_only_if_the_node_cannot_search(is_old_nod
         return [row for row in given if row.mandate in ids]
 
     rows.get, payee = get, SimpleNamespace(signer=SimpleNamespace(principal=bytes(16)))
-    found = await _ReceivedMandates().read(SimpleNamespace(rows=rows), payee, b"a" * 16, 0)
-    assert (found, None in asked) == (given[1:], is_old_node)
+    received, client = _ReceivedMandates(), SimpleNamespace(rows=rows)
+    for number in (3, 4):
+        given.append(mandate(number, payer_account=b"a" * 16))
+        found = await received.read(client, payee, b"a" * 16, time.monotonic())
+        assert (found, None in asked) == (given[1:], is_old_node)
+
+
+END_NS = 10 * DAY_NS
+OLD, REPEAT, RENEWAL = mandate(1, expires_at_ns=END_NS), mandate(5), renewal(6, of=1)
+CANCELLED, PRESUMED = replace(OLD, ended_at_ns=4), replace(OLD, ended_at_ns=END_NS)
+PAYEE = Payee(bytes(16), SimpleNamespace(principal=bytes(16)))
+
+
+def record(kind, names=0, made=0):
+    data, made = bytes([names]) * 24, bytes([made]) * 16
+    return SimpleNamespace(kind=kind, data=data, made=made, timestamp_ns=4)
+
+
+class Ledger:
+    """Stands in for the client and the holds. Ann and Bob share `OLD`, and Eve has mandate 2."""
+
+    def __init__(self, directory):
+        copy_empty_database(directory)
+        self.keys, self.given, self.log, self.time_ns = ApiKeys(directory), [], [], END_NS
+        for name, number in {"ann": 1, "bob": 1, "eve": 2}.items():
+            self.keys.make(name, Payer(bytes(16), b"p" * 16, mandate=mandate(number).mandate))
+        self.rows = Mock(side_effect=lambda *_, **__: self._each(self.given), get=self._get)
+        self.history, self.now_ns = lambda *_, **__: self._each(self.log), lambda: self.time_ns
+        database = Mock(blocking=self.keys.database, run=AsyncMock(side_effect=lambda x: x()))
+        self.renewals = MandateRenewals(self, self, self.keys, database)
+
+    async def _each(self, items):
+        for each in items:
+            yield each
+
+    async def _get(self, _, ids, **__):
+        return [next((x for x in self.given if x.mandate == each), None) for each in ids]
+
+    async def reserve(self, payer, *_, **__):
+        if payer.mandate == OLD.mandate:
+            raise self.refusals.pop()
+        return payer.mandate
+
+    async def update(self, states, name="ann"):
+        """Shows the gateway the mandates at each time. Returns the key's mandate and its row."""
+        for self.time_ns, self.given in states.items():
+            payer, row = await self.renewals.update(self.keys.payer_of(name), PAYEE, 0)
+        assert payer == self.keys.payer_of(name)
+        return payer.mandate[0], row
+
+
+SUCCESSORS = {
+    "renewed": ({9: [CANCELLED, RENEWAL]}, RENEWAL),
+    "renewed to another payee": ({9: [CANCELLED, replace(RENEWAL, payee=b"x" * 16)]}, CANCELLED),
+    "repeated early": (
+        {END_NS - 906 * 10**9: [OLD, REPEAT]},
+        replace(OLD, expires_at_ns=REPEAT.expires_at_ns),
+    ),
+    "repeated for a shorter time": ({9: [OLD, mandate(5, expires_at_ns=DAY_NS)]}, OLD),
+    "too short for another hold": ({END_NS - 904 * 10**9: [OLD, REPEAT]}, REPEAT),
+    "the repeat is cancelled": ({END_NS: [OLD, mandate(5, ended_at_ns=6)]}, OLD),
+    "the repeat may be for Eve": ({END_NS: [OLD, mandate(2), REPEAT]}, OLD),
+    "expired and pruned": ({END_NS + 1: [OLD], END_NS + 2: [REPEAT]}, REPEAT),
+    "cancelled and pruned": ({9: [CANCELLED], END_NS: [REPEAT]}, CANCELLED),
+    "restored and pruned unseen": ({8: [CANCELLED], 9: [OLD], END_NS: [REPEAT]}, PRESUMED),
+    "a restore lost the renewal": ({8: [RENEWAL], 9: [OLD]}, OLD),
+    "renewed again after it": ({8: [RENEWAL], 9: [CANCELLED, renewal(7, 1)]}, renewal(7, 1)),
+    "the renewal was renewed": ({8: [RENEWAL], 9: [CANCELLED, renewal(7, 6)]}, renewal(7, 6)),
+}
+
+
+@pytest.mark.parametrize(("states", "row"), SUCCESSORS.values(), ids=SUCCESSORS)
+async def test_a_key_moves_only_to_a_mandate_that_is_meant_for_it(tmp_path, states, row):
+    ledger = Ledger(tmp_path)
+    assert await ledger.update(states) == (row.mandate[0], row)
+    assert ledger.keys.payer_of("eve").mandate[0] == 2
+
+
+@pytest.mark.parametrize(("ended", "row"), [(1, CANCELLED), (3, REPEAT)])
+async def test_the_log_shows_whether_a_pruned_mandate_was_cancelled(tmp_path, ended, row):
+    ledger = Ledger(tmp_path)
+    ledger.log = [record(Kind.MANDATE, 1, 5), record(Kind.MANDATE_END, ended)]
+    ledger.log.append(record(Kind.MANDATE, made=1))
+    assert await ledger.update({8: [REPEAT]}) == (1, None)  # its terms were never seen
+    assert await ledger.update({9: [OLD], END_NS: [REPEAT]}) == (row.mandate[0], row)
+
+
+async def test_keys_that_share_a_mandate_move_when_it_has_ended(tmp_path):
+    ledger, later = Ledger(tmp_path), mandate(7, expires_at_ns=800 * DAY_NS)
+
+    def reserve(code, *given):
+        ledger.given, ledger.refusals = given, [RecordRefused(code, 0, 0, Receipt(b"", 1, 1, 1))]
+        return ledger.renewals.reserve(ledger.keys.payer_of("ann"), PAYEE, None, 1)
+
+    for code, given in ((Code.MANDATE_ENDED, CANCELLED), (Code.MANDATE_EXCEEDED, RENEWAL)):
+        with pytest.raises(RecordRefused):
+            await reserve(code, given)
+    assert await reserve(Code.MANDATE_ENDED, CANCELLED, RENEWAL) == RENEWAL.mandate
+    assert await ledger.update({9: [CANCELLED, RENEWAL]}) == (6, RENEWAL)
+    assert await ledger.update({401 * DAY_NS: [CANCELLED, RENEWAL, later]}, "bob") == (7, later)

@@ -146,7 +146,6 @@ async def test_calls_without_money_do_not_fill_the_log_of_the_ledger(place: Plac
     assert len(place.sent(Reserve)) <= 1 + took_s / limits.REFUSAL_CACHE_S
 
 
-@pytest.mark.thorough
 async def test_stream_stops_when_hold_renewal_fails(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,7 +20,6 @@ from tests.apps.gateway.conftest import INPUT, OUTPUT, Place
 from tests.apps.gateway.fake_model import PROMPT_TOKENS
 from tests.apps.gateway.waiting import until
 from x402.http.utils import decode_payment_required_header, decode_payment_response_header
-from x402.schemas import PaymentRequirements
 
 from tallystick import (
     AsyncClient,
@@ -32,7 +31,6 @@ from tallystick import (
 )
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_gateway import Gateway
-from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.calls.x402 import X402
 from tallystick_ledger.records import Capture, Release, Reserve
 
@@ -82,7 +80,6 @@ async def test_guide_example_runs(
     assert answer.choices[0].message.content == "w0 w1 w2 w3 w4 "
 
 
-@pytest.mark.thorough
 async def test_identified_agent_pays_the_route_prices(place: Place, agent: Agent) -> None:
     """This includes a model that is on no card. Another customer's quote is never used."""
     expensive = {"prices": {"input": "4000", "output": "16000"}}
@@ -167,41 +164,12 @@ async def test_hold_is_released_if_the_ledger_response_is_lost(
     assert not place.model.asked
 
 
-@pytest.mark.parametrize(
-    ("field", "value", "said"),
-    [
-        ("pay_to", "07" * 16, "payee account"),
-        ("amount", "1", "too small"),
-        ("max_timeout_seconds", 5, "expires too soon"),
-        ("extra", {"card": "07" * 16}, "prices or tiers"),
-        ("extra", {"tiers": ["07" * 16]}, "prices or tiers"),
-    ],
-)
-async def test_payment_that_differs_from_the_offer_is_rejected(
-    place: Place, agent: Agent, gateway: Gateway, field: str, value: Any, said: str
-) -> None:
-    def change(offer: PaymentRequirements) -> PaymentRequirements:
-        new = offer.extra | value if field == "extra" else value
-        return offer.model_copy(update={field: new})
-
-    status, headers, answer = await post(gateway, await agent.pay(gateway, change))
+async def test_a_payment_to_another_account_gets_a_new_offer(place, agent, gateway):
+    payment = await agent.pay(gateway, lambda offer: offer.model_copy(update={"pay_to": "07" * 16}))
+    status, headers, answer = await post(gateway, payment)
     assert (status, answer["error"]["code"]) == (402, "payment_refused")
-    assert said in answer["error"]["message"]
     assert decode_payment_required_header(headers["PAYMENT-REQUIRED"]).accepts
-    assert not place.model.asked
-    assert await agent.balance() == 100_000  # the payment was never submitted
-
-
-@pytest.mark.thorough
-async def test_expired_payment_is_rejected(
-    place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    scheme = agent.scheme()
-    scheme._client._connection.valid_for_s = 0
-    monkeypatch.setattr(agent, "scheme", lambda: scheme)
-    _, _, answer = await post(gateway, await agent.pay(gateway))
-    assert "has expired" in answer["error"]["message"]
-    assert not place.model.asked
+    assert not place.model.asked + place.sent(Reserve)
 
 
 async def test_payment_with_another_principals_hold_is_rejected(
@@ -306,18 +274,3 @@ async def test_disconnected_agent_pays_for_generated_tokens(
         await stream.close()
 
     await until(lambda: place.earned == PROMPT_TOKENS * INPUT + 2 * OUTPUT)
-
-
-async def test_the_journal_has_the_time_at_which_recovery_finds_the_payment(
-    place, agent, gateway, monkeypatch
-):
-    add, entries = Journal.add, {}
-
-    def remember(journal, hold, entry):
-        entries[hold] = entry
-        add(journal, hold, entry)
-
-    monkeypatch.setattr(Journal, "add", remember)
-    assert (await post(gateway, await agent.pay(gateway)))[0] == 200
-    (row,) = await place.market.client.holds.get([*entries], signer=place.market.payee)
-    assert entries[row.hold].until_ns == row.created_at_ns

@@ -15,6 +15,7 @@ from tests.campaign.operator_actions import run
 
 from tallystick_gateway import ApiKeys, Restrictions, limits
 from tallystick_gateway.errors import NotFound
+from tallystick_gateway.hub.terms import AcceptedPrices, bands_of
 from tallystick_gateway.monitoring import expiry_scan, watchdog
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings import FILE_NAME, as_toml
@@ -61,24 +62,27 @@ async def test_a_large_price_rise_gets_no_calls_until_the_hub_accepts_it(
         await guide.admin.accept_provider("nobody")
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("prices", "status"),
-    [
-        (TWICE, 200),
-        (TWICE | {"output": 8_001}, 503),
-        (TWICE | {"reasoning": 8_001}, 503),
-        (TWICE | {"cache_read": 2_001}, 503),
-        (TWICE | {"request": 1}, 503),
-        (TWICE | {("output", 10**6): 8_001}, 503),
-        (TWICE | {("output", n): 8_000 for n in range(1, limits.MAX_PRICE_BANDS + 1)}, 503),
-        ({"input": 9_000, ("input", 20): 1_000, "output": 4_000}, 503),
-    ],
-)
-async def test_no_meter_or_length_escapes_the_accepted_prices(guide, prices, status):
-    await guide.publish(guide.hub.labs["lab-a"], prices)
-    await guide.start()
-    assert (await guide.chat(provider="lab-a")).status == status
+async def test_no_meter_or_length_escapes_the_accepted_prices(worker):
+    plain = {"input": 2, "output": 8}
+    accepted = AcceptedPrices(bands_of(await worker.publish(plain | {"cache_read": 1})))
+    twice = {"input": 4, "output": 16, "cache_read": 2}
+    assert not accepted.problem(await worker.publish(twice))
+    assert AcceptedPrices(None).problem(worker.pricing)
+    for prices in (
+        twice | {"output": 17},
+        twice | {"reasoning": 17},
+        twice | {"request": 1},
+        twice | {"output_above_1000000": 17},
+        twice | {f"output_above_{n + 1}": 8 for n in range(limits.MAX_PRICE_BANDS)},
+        twice | {"input": 5, "input_above_20": 2},
+        plain | {"input": 3},  # which cache hits now cost too
+    ):
+        assert accepted.problem(await worker.publish(prices)), prices
+
+
+def test_a_call_may_cost_a_million_input_tokens_and_a_tenth_as_much_output():
+    bands = {0: {"input": 2_000, "output": 8_000, "request": 7 * 10**6}, 9: {"cache_write": 3_000}}
+    assert AcceptedPrices(bands).max_call_cost == 3_000 + 800 + 14
 
 
 @pytest.mark.extended
@@ -153,7 +157,6 @@ async def test_a_route_and_an_api_key_can_have_a_price_ceiling(guide, where):
     assert (await guide.chat()).status == 400
 
 
-@pytest.mark.extended
 async def test_a_chunk_that_exceeds_the_hold_is_neither_relayed_nor_paid(guide):
     model = guide.hub.labs["lab-a"].model
     model.prompt_tokens, model.words = 10, ("Good", " day", "x" * 100_000)

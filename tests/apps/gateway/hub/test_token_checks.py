@@ -267,3 +267,10 @@ def test_other_ways_to_hide_reasoning_are_dropped_too(hiding):
 @pytest.mark.parametrize("rule", [{"template_tokens": 4_096}, {"recount_tolerance": 9}])
 def test_a_route_with_only_a_rule_for_providers_needs_no_upstream(rule):
     assert not Route(max_output=100, **rule).upstream
+
+
+def test_a_prompt_that_the_provider_counts_afterwards_is_bounded_too():
+    tracker = read("chat/completions", [])
+    for used in (tracker.used, tracker.prompt_only):
+        assert used(9).usage.input_length == 9
+        assert 1_024 < used(65_000).usage.input_length < 1_024 + 200

@@ -5,6 +5,7 @@ import os
 import shutil
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.apps.gateway.conftest import INPUT, OUTPUT, Place
@@ -12,7 +13,7 @@ from tests.apps.gateway.waiting import until
 
 from tallystick import ArchiveUnavailable, CaptureSource, ConfigurationError, HoldId, Meter, Usage
 from tallystick_gateway import Gateway
-from tallystick_gateway.billing import past_captures
+from tallystick_gateway.billing import hold_journal, past_captures
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 from tallystick_gateway.billing.pricing import pricing_from_card
 from tallystick_gateway.errors import JournalFull
@@ -91,10 +92,30 @@ def test_full_disk_leaves_no_partial_journal_line(
 
     monkeypatch.setattr(os, "write", write_half)
     with pytest.raises(JournalFull, match="No space"):
-        journal.add(HOLDS[0], OpenHold(1))
-    monkeypatch.undo()
-    journal.add(HOLDS[1], OpenHold(2))
-    assert Journal(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(2)}
+        journal.add(HOLDS[0], OpenHold(1, "ab"))
+    assert not journal.is_writable()
+    monkeypatch.setattr(os, "write", lambda file, data: write(file, data[:20]))
+    assert journal.is_writable()
+    journal.add(HOLDS[1], OpenHold(2, "ab"))
+    assert Journal(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(2, "ab")}
+
+
+@pytest.mark.parametrize("error", [OSError(), ConfigurationError("Full.")])
+def test_a_start_on_a_full_disk_continues_after_the_last_whole_line(tmp_path, monkeypatch, error):
+    path = tmp_path / "journal"
+    begun(path).add(HOLDS[0], OpenHold(1))
+    path.write_text(path.read_text() + "done 0")
+    monkeypatch.setattr(hold_journal, "write_text", Mock(side_effect=error))
+    begun(path).add(HOLDS[1], OpenHold(2))
+    assert Journal(path).open_holds == {HOLDS[0]: OpenHold(1), HOLDS[1]: OpenHold(2)}
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b"tallystick-gateway-journal 4\n"])
+def test_an_unknown_file_is_not_taken_for_an_empty_journal(tmp_path, content):
+    (tmp_path / "journal").write_bytes(content)
+    for path in (tmp_path / "journal", tmp_path):
+        with pytest.raises(ConfigurationError):
+            Journal(path)
 
 
 def test_journal_keeps_working_if_compaction_runs_out_of_space(
@@ -236,6 +257,7 @@ def test_the_fast_path_journals_the_same_usage(tmp_path: Path) -> None:
     journal.record(HOLDS[1], RecordedUsage(Usage({Meter.INPUT: 5, Meter.OUTPUT: 1})))
     journal.record_more(HOLDS[1], 2)
     journal.compact()
+    assert Journal(tmp_path / "journal").open_holds == journal.open_holds
     journal.record_more(HOLDS[1], 6)
     for each in (journal, Journal(tmp_path / "journal")):
         assert [entry.used for entry in each.open_holds.values()] == [USED, USED]
