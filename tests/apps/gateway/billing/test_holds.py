@@ -6,7 +6,6 @@ from dataclasses import replace
 import pytest
 from tests.apps.gateway.billing.worker import S, used
 from tests.apps.gateway.waiting import until
-from tests.client.fake_node import Manner
 
 from tallystick import (
     Code,
