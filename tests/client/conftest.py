@@ -6,8 +6,9 @@ from dataclasses import dataclass
 import pytest
 import pytest_asyncio
 from tests.client.fake_node import OPERATOR, FakeCluster
+from tests.client.memory_network import MemoryNetwork
 
-from tallystick import AsyncClient, Signer
+from tallystick import AsyncClient, Signer, Stored, Transfer
 from tallystick.environment import Environment
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.signing.keys import SigningKey
@@ -25,6 +26,20 @@ class Market:
     payer_account: AccountId
     payee_account: AccountId
     surroundings: Environment
+
+    @property
+    def accounts(self) -> tuple[AccountId, AccountId]:
+        return self.payer_account, self.payee_account
+
+    @property
+    def earned(self) -> int:
+        return self.cluster.ledger.state.accounts[self.payee_account].credits_posted
+
+    def payment(self, amount: int = 1, valid_for_s: float = 60) -> Stored:
+        """Signs a transfer without sending it."""
+        draft = self.client.draft(valid_for_s=valid_for_s)
+        draft.add(Transfer(*self.accounts, amount))
+        return draft.seal()
 
     def new_client(
         self,
@@ -72,6 +87,13 @@ async def populate(cluster: FakeCluster) -> Market:
     for node in cluster.nodes:
         node.messages.clear()
     return Market(cluster, client, unit, payer, payee, payer_account, payee_account, around)
+
+
+@pytest_asyncio.fixture
+async def network() -> AsyncIterator[MemoryNetwork]:
+    """Request it before `market`, or mark the test `in_memory`."""
+    with pytest.MonkeyPatch.context() as patch:
+        yield MemoryNetwork(patch)
 
 
 @pytest_asyncio.fixture

@@ -19,6 +19,7 @@ from tallystick_node.clients.authentication import Authenticator, Caller
 from tallystick_node.limits import DEFAULT_PAGE_RECORDS
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
+from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse, KeyedRecord
 
 if TYPE_CHECKING:
     import grpc
@@ -148,3 +149,26 @@ class FakeHistory:
         principal = self._ledger.principal_of(entry)
         ledger_id, header = self._ledger.genesis.ledger_id, envelope.header
         return object_id(ledger_id, PrincipalId(principal or b""), header.envelope_id, index)
+
+
+def find_records(ledger: "FakeLedger", encoded: bytes) -> FindRecordsResponse:
+    """Responds to a lookup by idempotency key, like a node that has retained every key."""
+    request, used = FindRecordsRequest.FromString(encoded), {}
+    for entry in ledger.log:
+        envelope = Envelope.parse(entry.envelope)
+        for head in envelope.heads():
+            is_wanted = (entry.outcome.principal, head.kind >> 8) == (
+                request.principal,
+                request.group,
+            )
+            is_ok = is_wanted and entry.outcome.results[head.index].code is Code.OK
+            if is_ok and getattr(record := decode(head.data), "unique", False):
+                used[record.reference.to_bytes(ID_BYTES, "little")] = KeyedRecord(
+                    sequence=entry.first_sequence + head.index,
+                    timestamp_ns=entry.timestamp_ns + head.index,
+                    index=head.index,
+                    envelope_id=envelope.header.envelope_id,
+                    record=bytes(head.data),
+                )
+    keys = struct.iter_unpack("16s", request.idempotency_keys)
+    return FindRecordsResponse(records=[used.get(key, KeyedRecord()) for (key,) in keys])

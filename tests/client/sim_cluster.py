@@ -374,7 +374,7 @@ class _Call:
     def invocation_metadata(self) -> tuple[tuple[str, bytes], ...]:
         return () if self.token is None else ((METADATA_KEY, self.token),)
 
-    async def abort(self, code: grpc.StatusCode, details: str) -> NoReturn:
+    async def abort(self, code: grpc.StatusCode, details: str, *_: object) -> NoReturn:
         raise rpc_error(code, details)
 
 

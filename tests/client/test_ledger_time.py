@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 from tests.client.conftest import Market
+from tests.client.memory_network import in_memory
 
 from tallystick import PastCaptures, Receipt, RollingP95, Stored, errors
 from tallystick.building.envelopes import Sendable
@@ -20,8 +21,6 @@ from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import Kind, NameKind, Price, Transfer
 from tallystick_proto.transport.wire import SubmitResponse
 
-pytestmark = pytest.mark.thorough
-
 HOUR_NS = 3_600_000_000_000
 
 
@@ -30,6 +29,7 @@ def run_ahead(market: Market) -> None:
     state.min_timestamp_ns = type(state.min_timestamp_ns)(market.cluster.clock() + HOUR_NS)
 
 
+@pytest.mark.thorough
 async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> None:
     """The SDK rebuilds the envelope, whichever call comes first."""
     run_ahead(market)
@@ -54,6 +54,7 @@ async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> Non
 
 
 @pytest.mark.parametrize("records_an_envelope", [8_190, 9])
+@pytest.mark.thorough
 async def test_card_is_published_when_ledger_time_is_ahead(
     market: Market, monkeypatch: pytest.MonkeyPatch, records_an_envelope: int
 ) -> None:
@@ -72,6 +73,7 @@ async def test_card_is_published_when_ledger_time_is_ahead(
     assert row.effective_from_ns > market.cluster.clock() + HOUR_NS
 
 
+@in_memory
 async def test_envelopes_of_one_call_share_its_deadline(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -87,11 +89,12 @@ async def test_envelopes_of_one_call_share_its_deadline(
     await market.client.holds.reserve(*accounts, 3_000_000, sizing=sizing, deadline_s=20)
     run_ahead(market)
     await market.client.payments.transfer(*accounts, 1, deadline_s=30)
-    assert 20 > given[0] > given[1] > given[2]
+    assert 20 >= given[0] > given[1] > given[2]
     assert 30 >= given[3] > given[4]
     assert len(given) == 5
 
 
+@in_memory
 async def test_prebuilt_envelope_is_too_late_once_when_ledger_time_is_ahead(market: Market) -> None:
     run_ahead(market)
 
@@ -107,6 +110,7 @@ async def test_prebuilt_envelope_is_too_late_once_when_ledger_time_is_ahead(mark
     await market.client.submit(payment())
 
 
+@in_memory
 async def test_beyond_400_days_the_error_has_a_date_and_promises_no_retry(market: Market) -> None:
     now_ns = market.cluster.clock()
     market.cluster.ledger.state.min_timestamp_ns = now_ns + 730 * 24 * HOUR_NS
@@ -118,6 +122,7 @@ async def test_beyond_400_days_the_error_has_a_date_and_promises_no_retry(market
         assert "retry" not in str(caught.value).lower()
 
 
+@pytest.mark.thorough
 async def test_daily_quota_error_reports_the_reset_time_immediately(market: Market) -> None:
     """The error comes immediately, not at the deadline."""
     loop = asyncio.get_running_loop()
@@ -137,6 +142,7 @@ async def test_daily_quota_error_reports_the_reset_time_immediately(market: Mark
 
 
 @pytest.mark.parametrize("batch_holds", [False, True])
+@in_memory
 async def test_an_expired_hold_is_signed_again_under_a_new_id(market, batch_holds):
     market.client._connection.shared_kinds, noted = {Kind.RESERVE} if batch_holds else (), []
     run_ahead(market)

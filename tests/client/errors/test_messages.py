@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
+from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import Shop, small_card
 
 from tallystick import AsyncClient, errors
@@ -97,6 +98,7 @@ async def test_error_has_a_record_index_only_for_multi_record_envelopes(market: 
     assert caught.value.message == caught.value.refusal.meaning
 
 
+@in_memory
 async def test_error_message_omits_node_addresses_and_envelope_ids(market: Market) -> None:
     accounts = (market.payer_account, market.payee_account)
     nodes = market.cluster.nodes

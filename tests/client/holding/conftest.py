@@ -1,5 +1,7 @@
 """A provider's client and rate card."""
 
+from functools import partial
+
 import pytest
 from tests.client.resources.sellers import Shop, small_card
 
@@ -68,3 +70,21 @@ async def wait(market, provider):
     for client in (market.client, provider):
         hold_state(client._connection).renewer._now_s = lambda: market.cluster.clock() / 1e9
     return advance
+
+
+@pytest.fixture
+def reserve(market, provider, card):
+    accounts = market.payer_account, market.payee_account
+    keys = {"signer": market.payer, "payee": market.payee}
+    return partial(provider.holds.reserve, *accounts, 1_000, terms=card.terms("m-small"), **keys)
+
+
+@pytest.fixture
+def money(market):
+    """Returns what the payer has paid, and what it has on hold."""
+
+    def read():
+        row = market.cluster.ledger.state.accounts[market.payer_account]
+        return 1_000_000 + row.debits_posted - row.credits_posted, row.debits_pending
+
+    return read

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 from tests.client.fake_node import OPERATOR
+from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import Shop
 
 import tallystick as ts
@@ -13,6 +14,8 @@ from tallystick.holding import _acceptance
 from tallystick.transport.nodes import GET_HOLDS
 from tallystick_ledger.pricing import Window, minute_of_week
 from tallystick_proto.v1.ledger_pb2 import GetHoldsRequest
+
+pytestmark = in_memory
 
 
 @pytest.fixture
@@ -29,7 +32,7 @@ def refusal(market, accept):
 
 
 @pytest.fixture(params=["new node", "old node"])
-def _any_node(request, provider):
+def _any_node(request, network, provider):
     call = provider._connection.call
 
     def call_old_node(method, message, *rest):
@@ -147,7 +150,7 @@ async def test_a_quote_prices_an_accepted_hold(market, provider, card, place, ac
 
 async def test_a_claim_must_be_clear_and_leave_enough_time(market, place, accept, refusal):
     def slow(*_):
-        market.cluster.clock.advance_s(30)
+        market.cluster.clock.advance_s(26)
         return True
 
     hold = await place()
@@ -165,7 +168,13 @@ async def test_a_hold_from_a_cheaper_time_is_refused(market, place, accept, refu
     first, second = [await place(terms=terms, expires_in_s=9_000) for _ in range(2)]
     market.cluster.clock.advance_s(600)
     await accept(first, terms=terms)
-    market.cluster.clock.advance_s(3_600)
+    market.cluster.clock.advance_s(2_890)  # ten seconds before the price rises
+    recent, stale, flat = [await place(terms=x, expires_in_s=900) for x in (terms, terms, None)]
+    market.cluster.clock.advance_s(59)
+    await accept(recent, terms=terms)
+    market.cluster.clock.advance_s(2)
+    await accept(flat, terms=None)
+    assert await refusal(stale, terms=terms) == "terms"
     assert await refusal(second, terms=terms) == "terms"
 
 
@@ -254,3 +263,27 @@ async def test_a_stream_is_cut_after_another_process_closed_its_hold(provider, p
     await wait(451)  # the hold is read again in its last quarter
     with pytest.raises(ts.HoldExhausted):
         await held.observe_usage("output=1")
+
+
+async def test_a_hold_must_be_open_and_last_five_seconds_longer(
+    market, provider, place, accept, refusal
+):
+    short, exact, released = [await place(expires_in_s=each) for each in (34.9, 35, 60)]
+    await provider.holds.release(released)
+    assert await refusal(released) == "used"
+    assert await refusal(short, claim=lambda *_: pytest.fail("it was claimed")) == "expiry"
+    assert await refusal(exact, claim=lambda *_: None) == "used"
+    held = await accept(exact)
+    with pytest.raises(ts.LookupFailed):
+        _ = held.receipt
+    _acceptance._CLAIMS.clear()  # the client itself remembers the hold too
+    assert await refusal(exact) == "used"
+    market.cluster.clock.advance_s(36)
+    await place()  # the ledger now expires the hold
+    assert await refusal(short) == "expiry"
+
+
+async def test_a_request_that_would_accept_any_hold_is_invalid(accept):
+    for wrong in ({"min_amount": 0}, {"duration_s": -1}, {"duration_s": float("nan")}):
+        with pytest.raises(ts.InvalidArgument):
+            accept(b"h" * 16, **wrong)

@@ -12,6 +12,7 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import numpy as np
 import pytest
+from tests.client.memory_network import in_memory
 
 import tallystick as ts
 from tallystick import limits
@@ -20,6 +21,8 @@ from tallystick.holding._records_fast_path import PricedCapture, ReserveRecord
 from tallystick.holding._state import hold_state
 from tallystick.texts.amounts import format_amount
 from tallystick_ledger.pricing import Window
+
+pytestmark = in_memory
 
 
 @pytest.fixture
@@ -112,16 +115,18 @@ async def test_a_call_that_is_cancelled_at_any_moment_ends_once(
     market, provider, reserve, shares, caplog
 ):
     client, seen = provider if shares else market.client, Counter()
+    served = asyncio.Event()
 
     async def call():
         async with reserve(client) as hold:
             seen["served"] += 1
+            served.set()
             await hold.observe(1)
 
     calls = [asyncio.create_task(call()) for _ in range(12)]
-    for has_moment_come in (lambda: True, lambda: seen["served"]):
-        while not has_moment_come():  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(0)
+    for is_served in (False, True):
+        if is_served:
+            await served.wait()
         for _ in range(6):
             calls.pop().cancel()
             await asyncio.sleep(0)

@@ -7,14 +7,17 @@ import subprocess
 import sys
 import warnings
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 from tests.apps.gateway.processes import ACME, MONEY, ledger, whose
 from tests.client.conftest import populate
 from tests.client.fake_node import FakeCluster
+from tests.client.outcomes import outage
 
 import tallystick as ts
 from tallystick.base import blocking_calls
+from tallystick.holding import blocking_hold
 from tallystick.transport import finalization
 
 
@@ -229,3 +232,28 @@ def test_a_program_drops_clients_forks_and_exits_inside_a_block(tmp_path, reposi
         acme = ts.Signer(ACME, whose(tmp_path, "acme"))
         with ts.Client.from_profile(tmp_path, key=acme) as client:
             assert client.accounts.balance("acme.usd") == MONEY - 21 * 2
+
+
+def test_a_failed_blocking_block_is_not_retryable(blocking):
+    market, client = blocking
+    for own in (None, outage()):
+        hold = client.holds.reserve(market.payer_account, market.payee_account, 9)
+        with patch.object(ts.BlockingHold, "end", side_effect=outage()):
+            if own:
+                hold.__exit__(type(own), own, None)
+            else:
+                with pytest.raises(ts.ConnectionFailed) as caught, hold:
+                    pass
+        assert not (own or caught.value).retryable
+
+
+def test_only_the_process_that_used_a_hold_ends_it_at_exit(blocking, monkeypatch):
+    market, client = blocking
+    monkeypatch.setattr(blocking_hold, "_ENTERED", {})
+    accounts = market.payer_account, market.payee_account
+    with client.holds.reserve(*accounts, 9, payee=market.payee) as hold:
+        hold._async_object._process_id = 0  # as after a fork
+        blocking_hold._end_entered_holds()
+    hold.observe(7)
+    blocking_hold._end_entered_holds()
+    assert_captured_and_closed(market, 7)

@@ -2,33 +2,17 @@
 
 import asyncio
 from copy import copy
-from functools import partial
 from unittest.mock import patch
 
 import pytest
+from tests.client.memory_network import in_memory
 
 import tallystick as ts
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
 
+pytestmark = in_memory
+
 ESTIMATE = {"source": ts.CaptureSource.GATEWAY_COUNTED}
-
-
-@pytest.fixture
-def reserve(market, provider, card):
-    accounts = market.payer_account, market.payee_account
-    keys = {"signer": market.payer, "payee": market.payee}
-    return partial(provider.holds.reserve, *accounts, 1_000, terms=card.terms("m-small"), **keys)
-
-
-@pytest.fixture
-def money(market):
-    """Returns what the payer has paid, and what it has on hold."""
-
-    def read():
-        row = market.cluster.ledger.state.accounts[market.payer_account]
-        return 1_000_000 + row.debits_posted - row.credits_posted, row.debits_pending
-
-    return read
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 from tests.client.conftest import Market
+from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import Shop, small_card
 
 from tallystick import errors, limits
@@ -25,6 +26,8 @@ from tallystick_ledger.records import (
     decode,
 )
 from tallystick_ledger.state_rows import HoldRow, HoldStatus
+
+pytestmark = in_memory
 
 Reserve = Callable[..., Reservation]
 NOTHING = ServedUsage(NameId(NO_ID), NameId(NO_ID), ())

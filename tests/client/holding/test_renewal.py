@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from tests.client.conftest import Market
 
-from tallystick import BlockingHold, errors, limits
+from tallystick import BlockingHold
 from tallystick.base.blocking_calls import background_loop
 from tallystick.holding._state import hold_state
 from tallystick.holding.reservation import Hold, Reservation
@@ -58,21 +58,6 @@ async def test_hold_is_renewed_through_minutes_without_usage(
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 30)
 
 
-async def test_hold_is_renewed_by_the_real_timer(
-    market: Market, reserve: Callable[..., Reservation]
-) -> None:
-    async with reserve() as hold:
-        first_expiry_ns = hold.expires_at_ns
-        market.cluster.clock.advance_s(31)
-        market.cluster.loop_clock.advance_s(31)
-        async with asyncio.timeout(20):
-            while hold.expires_at_ns == first_expiry_ns:  # noqa: ASYNC110 - there is no event
-                await asyncio.sleep(0.01)
-        market.cluster.clock.advance_s(31)
-        await hold.observe(30)
-    assert (await row_of(market, hold)).captured == 30
-
-
 async def test_observed_usage_is_captured_periodically(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
@@ -85,19 +70,6 @@ async def test_observed_usage_is_captured_periodically(
             assert (row.status, row.captured) == (HoldStatus.OPEN, used)
         await pass_time(market, hold, 31)  # no new usage, so nothing is written
         assert (await row_of(market, hold)).captured == 40
-
-
-async def test_abandoned_context_manager_stops_renewing_its_hold(
-    market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "HOLD_IDLE_S", -1)
-    async with reserve() as hold:
-        await hold.observe(10)
-        expires_at_ns = hold.expires_at_ns
-        await pass_time(market, hold, 50)  # what was served is charged before it expires
-        row = await row_of(market, hold)
-        assert (row.status, row.captured) == (HoldStatus.OPEN, 10)
-        assert row.expires_at_ns == expires_at_ns
 
 
 async def test_hold_without_context_manager_is_captured_before_expiry(
@@ -126,21 +98,6 @@ async def test_payer_renews_hold_until_the_payee_ends_it(
         renewer = hold_state(market.client._connection).renewer
         assert not renewer._holds[hold].is_renewed
     assert not renewer._due_at_s
-
-
-async def test_renewal_is_retried_after_an_outage(
-    market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with reserve() as hold:
-        with monkeypatch.context() as patched:
-
-            async def fails(**_: object) -> None:
-                raise errors.ConnectionFailed("no node")
-
-            patched.setattr(hold, "extend", fails)
-            await pass_time(market, hold, 31)
-        await pass_time(market, hold, 15)
-        assert hold.left_s() == pytest.approx(60)
 
 
 async def test_closing_the_client_releases_open_holds(

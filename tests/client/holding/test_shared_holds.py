@@ -5,10 +5,13 @@ from contextvars import ContextVar
 from unittest.mock import patch
 
 import pytest
+from tests.client.memory_network import in_memory
 
 import tallystick as ts
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.state_rows import HoldStatus
+
+pytestmark = in_memory
 
 
 @pytest.fixture

@@ -5,7 +5,9 @@ import os
 import pty
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.cli.commands.command_line import run  # noqa: F401 - a fixture
@@ -20,7 +22,8 @@ KEY = SigningKey(b"seed" * 8)
 
 @pytest.fixture(scope="module")
 def text():
-    key = EncryptedKey.of(KEY, "caf\xe9")
+    with patch.object(protected, "Derivation", partial(protected.Derivation, memory_mib=1)):
+        key = EncryptedKey.of(KEY, "caf\xe9")
     protected._UNLOCKED.clear()
     return KeyFile(key, b"p" * 16, "ann").encode()
 
@@ -33,6 +36,7 @@ def locked():
 def test_a_protected_file_is_read_and_rewritten_without_its_passphrase(text):
     held = KeyFile.decode(text)
     assert KEY.seed.hex() not in text
+    assert protected.Derivation(b"").memory_mib == 64  # as in RFC 9106; the fixture uses less
     assert (held.key.public_key, copy.deepcopy(held).encode()) == (KEY.public_key, text)
 
 
@@ -52,7 +56,7 @@ def test_signing_needs_the_passphrase_in_any_unicode_form(text, monkeypatch):
     [
         ("passes = 3", "passes = 11", "from 1 to 10"),
         ("passes = 3", "passes = true", "from 1 to 10"),
-        ("mib = 64", "mib = 99999", "from 1 to 1024"),
+        ("mib = 1", "mib = 99999", "from 1 to 1024"),
         ('salt = "', 'salt = "00', "32 hexadecimal digits"),
         ("name =", "command =", "unknown"),
         ("name =", "signer =", "unknown"),
@@ -115,3 +119,15 @@ def test_an_external_key_verifies_each_signature_and_has_no_seed(tmp_path):
     with pytest.raises(FieldError, match="public_key"):
         SigningKey.external(b"short", KEY.sign)
     assert not [*tmp_path.iterdir()]
+
+
+def test_a_new_passphrase_is_typed_twice_and_protects_further_keys(text, monkeypatch):
+    typed = iter(["", "one", "other", "new", "new", "wrong", "caf\xe9", "caf\xe9"])
+    monkeypatch.setattr(protected, "_ask", lambda _: next(typed))
+    for problem in ("No new", "differ"):
+        with pytest.raises(ConfigurationError, match=problem):
+            protected.new_passphrase()
+    assert protected.new_passphrase() == "new"
+    saved = KeyFile(KeyFile.decode(text).key.protect(SigningKey(b"next" * 8))).encode()
+    protected._UNLOCKED.clear()
+    assert KeyFile.decode(saved).key.seed == b"next" * 8

@@ -14,17 +14,18 @@ from tests.ledger.governance.membership_history import CERTIFICATE, OPERATORS, L
 
 from tallystick import limits
 from tallystick.errors import ConfigurationError
+from tallystick.reading import membership
 from tallystick.texts.members_files import authorities
 from tallystick_admin import pki
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import NodeRole
-
-pytestmark = pytest.mark.thorough
+from tallystick_proto.v1.ledger_pb2 import GetMembersRequest, GetMembersResponse
 
 __all__ = ["story"]
 
 
+@pytest.mark.thorough
 async def test_refresh_discovers_the_current_membership(story: Story, tmp_path: Path) -> None:
     ledger, file, *_ = story
     tellers = [Teller(raft_id, file.steps) for raft_id in (3, 4, 5)]
@@ -51,16 +52,17 @@ async def test_refresh_discovers_the_current_membership(story: Story, tmp_path: 
 async def test_node_cannot_claim_the_addresses_of_other_nodes(story: Story) -> None:
     """A lying node gives its own address for all nodes, so that it could confirm payments alone."""
     ledger, file, *_ = story
-    liar = Teller(3, file.steps)
-    async with telling(liar):
+    liar, removed = Teller(3, file.steps), Teller(1)
+    async with telling(liar, removed):
         liar.addresses = dict.fromkeys((3, 4, 5), f"peer:1 {liar.place}") | {9: "no address"}
-        pool, members = client_of(ledger.genesis, liar.place, DEAD)
+        pool, members = client_of(ledger.genesis, liar.place, removed.place)
         assert (await members.refresh()).newest.voters == {3, 4, 5}
-        assert pool.witnesses == (liar.place, DEAD), "as configured"
+        assert pool.witnesses == (liar.place, removed.place), "as configured"
         assert members.file.addresses.keys() == {3}
         await pool.close()
 
 
+@pytest.mark.thorough
 async def test_one_node_cannot_hide_a_membership_change(story: Story) -> None:
     ledger, file, *_ = story
     liar, honest = Teller(3), Teller(4, file.steps)
@@ -72,6 +74,7 @@ async def test_one_node_cannot_hide_a_membership_change(story: Story) -> None:
         await pool.close()
 
 
+@pytest.mark.thorough
 async def test_one_node_cannot_make_clients_dial_many_addresses(story: Story) -> None:
     """Otherwise one node could make all clients flood a third party."""
     ledger, file, *_ = story
@@ -84,6 +87,7 @@ async def test_one_node_cannot_make_clients_dial_many_addresses(story: Story) ->
         await pool.close()
 
 
+@pytest.mark.thorough
 async def test_omitted_ca_change_is_learned_from_another_node(story: Story, tmp_path: Path) -> None:
     """A lying node omits the TLS authority changes. They are still learned from another node."""
     ledger, file, *_ = story
@@ -166,6 +170,7 @@ async def test_client_follows_a_ca_rotation(tmp_path: Path) -> None:
         await pool.close()
 
 
+@pytest.mark.thorough
 async def test_stale_process_does_not_overwrite_a_newer_members_file(
     story: Story, tmp_path: Path
 ) -> None:
@@ -208,6 +213,7 @@ async def test_a_change_that_is_proved_by_a_later_checkpoint_is_rejected() -> No
             await pool.close()
 
 
+@pytest.mark.thorough
 async def test_an_unreachable_voter_gets_the_full_timeout_once(story: Story) -> None:
     ledger, file, *_ = story
     teller, timeouts_s = Teller(3, file.steps), []
@@ -228,6 +234,7 @@ async def test_an_unreachable_voter_gets_the_full_timeout_once(story: Story) -> 
         await pool.close()
 
 
+@pytest.mark.thorough
 async def test_refresh_does_not_wait_for_a_silent_node(story: Story, monkeypatch) -> None:
     monkeypatch.setattr(limits, "CONNECT_HEAD_START_S", 0.1)
     teller = Teller(1)
@@ -238,3 +245,28 @@ async def test_refresh_does_not_wait_for_a_silent_node(story: Story, monkeypatch
             await members.refresh()
         assert teller.asked
         await pool.close()
+
+
+async def test_an_unverified_source_adds_only_a_newer_ca_that_nobody_disputes(monkeypatch) -> None:
+    own = ssl.PEM_cert_to_DER_cert(AUTHORITY.certificate_pem.decode())
+
+    def adding(*certificates: bytes) -> Teller:
+        ledger = Ledger()
+        records = (authority(1, hashlib.sha256(each).digest()) for each in certificates)
+        return Teller(1, tuple(ledger.send(OPERATORS[0], x) for x in records), {}, certificates)
+
+    async def fetch(address: str, behind: int) -> GetMembersResponse:
+        return await tellers[address].answer(GetMembersRequest(behind=behind), None)
+
+    monkeypatch.setattr(membership, "get_members_unverified", fetch)
+    monkeypatch.setattr(membership, "proxy_variable", lambda _: "")
+    rotated = adding(own, b"new")
+    for first, second, trusted in (
+        (adding(own), rotated, (b"new",)),
+        (adding(own, b"forged", b"longer"), rotated, ()),
+        (adding(b"older", own), adding(), ()),
+    ):
+        tellers = {"first:1": first, "second:1": second}
+        _, members = client_of(Ledger().genesis, *tellers)
+        await members._discover_ca()
+        assert members.file.certificates == trusted

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
+from tests.client.memory_network import in_memory
 
 from tallystick import SigningKey, errors
 from tallystick.building.envelopes import Stored
@@ -224,6 +225,7 @@ async def test_a_hold_is_captured_cumulatively_and_released_at_the_end(market: M
     assert await client.accounts.balance(market.payer_account) == 998_750
 
 
+@in_memory
 async def test_hold_is_journaled_before_submission(market: Market) -> None:
     """The hold can then be released after a crash or a lost response."""
     client, accounts = market.client, (market.payer_account, market.payee_account)

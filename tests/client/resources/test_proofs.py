@@ -1,20 +1,32 @@
 """The SDK collects receipts and checkpoints from nodes that may return anything."""
 
+import ssl
+from hashlib import sha256
 from typing import Final
 
 import grpc
 import pytest
 from grpc import aio
+from tests.client.memory_network import in_memory
+from tests.client.outcomes import raised
 from tests.client.resources.proof_nodes import RECEIPT, TREE, Teller, alone, asked, proof
-from tests.ledger.receipt_samples import GENESIS, MINE, TIME_NS, note
+from tests.differential.builders.raw_proposals import authority
+from tests.ledger.governance.membership_history import OPERATORS, Ledger
+from tests.ledger.receipt_samples import GENESIS, MINE, NODE_KEYS, TIME_NS, note
 
 from tallystick import AsyncClient, errors
+from tallystick.transport import nodes as rpc
 from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs import merkle
-from tallystick_ledger.proofs.checkpoints import check, origin_of
+from tallystick_ledger.proofs.checkpoints import check, cosigner_key, origin_of
+from tallystick_ledger.proofs.consistency import ConsistencyProof
+from tallystick_ledger.proofs.labels import Bundle, Labels
 from tallystick_ledger.proofs.signed_notes import Note, NoteSignature
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2 as pb
+
+pytestmark = in_memory
 
 FORKED: Final = (TREE.size, b"\x07" * 32)
 BROKEN: Final = b"no note"
@@ -69,7 +81,12 @@ async def test_receipt_is_cosigned_by_all_nodes() -> None:
 
 
 async def test_node_with_an_invalid_response_is_not_counted_as_cosigner() -> None:
-    for useless in (Teller(None), Teller(BROKEN), Teller(alone(3, FORKED).text.encode())):
+    for useless in (
+        Teller(None),
+        Teller(BROKEN),
+        Teller(b"\xff"),
+        Teller(alone(3, FORKED).text.encode()),
+    ):
         async with asked(Teller(alone(1)), Teller(alone(2)), useless) as client:
             signed = await client.proofs.checkpoint(quorum=2)
             assert check(signed, GENESIS).cosigners == {1, 2}
@@ -173,3 +190,108 @@ async def test_proofs_require_the_genesis() -> None:
     async with AsyncClient(["127.0.0.1:1"], GENESIS.ledger_id, tls=None) as client:
         with pytest.raises(errors.ConfigurationError, match="but needs the genesis"):
             await client.proofs.checkpoint()
+        await raised(errors.ConfigurationError, client.proofs.restorations())
+
+
+async def test_a_receipt_needs_every_signature_unless_fewer_are_allowed() -> None:
+    for signers, options, expected in (
+        ((1, 2, 2), {}, None),
+        ((1, 2, 2), {"majority_after_s": 1}, {1, 2}),
+        ((1, 1, 1), {"majority_after_s": 1}, None),
+        ((1, 2, 3), {"majority_after_s": 1}, {1, 2, 3}),
+    ):
+        async with asked(*(Teller(alone(x), proof(x)) for x in signers)) as client:
+            call = client.proofs.receipt(MINE, RECEIPT.sequence, **options)
+            if expected is None:
+                await raised(errors.ConnectionFailed, call)
+            else:
+                assert (await call).verify(GENESIS).cosigners == expected
+
+
+async def test_a_missing_receipt_differs_from_an_invalid_request() -> None:
+    async with asked(Teller(alone(1))) as client:
+        assert await client.proofs.receipt(MINE, 1) is None
+        for wrong in ((MINE, 0), (MINE, 2**64), (MINE[:15], 1)):
+            await raised(errors.InvalidArgument, client.proofs.receipt(*wrong))
+        forged = Note(alone(1, FORKED).text, alone(1).signatures)
+        await raised(errors.InvalidArgument, client.proofs.checkpoint(since=forged))
+
+
+def labels(raft_id: int, exponent: int = 2) -> pb.GetLabelsResponse:
+    text = Labels(MINE, b"u" * 16, "USD", exponent, None, {}).text(RECEIPT)
+    key = cosigner_key(GENESIS, GENESIS.nodes[raft_id - 1])
+    signed = Note(text, (key.sign(text, NODE_KEYS[raft_id][1], 1),))
+    return pb.GetLabelsResponse(note=signed.encode().encode())
+
+
+async def test_a_labeled_receipt_needs_a_quorum_for_the_same_labels(network) -> None:
+    invalid = [pb.GetLabelsResponse(note=each) for each in (BROKEN, b"\xff")]
+    async with asked(*(Teller(None) for _ in range(3))) as client:
+        for first in (labels(1, exponent=9), labels(2), *invalid, grpc.StatusCode.UNIMPLEMENTED):
+            network.script(rpc.GET_LABELS, first, labels(2), labels(3))
+            await raised(errors.ConnectionFailed, client.proofs.labeled(RECEIPT, MINE))
+            bundle = Bundle.of(await client.proofs.labeled(RECEIPT, MINE, quorum=2))
+            found, signers = Labels.verify(bundle.labels, RECEIPT, History.from_genesis(GENESIS))
+            assert (found.exponent, signers) == (2, {2, 3})
+
+
+async def test_a_consistency_proof_connects_two_sizes_of_the_log() -> None:
+    leaves = leaves_of("abcde")
+    async with asked(Restored(leaves)) as client:
+        found = await client.proofs.consistency(3, 4)
+        path = tuple(merkle.consistency_proof(leaves[:4], 3))
+        assert found == ConsistencyProof(3, path, note(tree_of(leaves[:4])))
+        for sizes in ((0, 4), (5, 4), (3, 6)):
+            await raised(errors.InvalidArgument, client.proofs.consistency(*sizes))
+        assert await client.proofs.checkpoint(since=note(tree_of([]))) == note(tree_of(leaves))
+
+
+async def test_a_wrong_proof_of_the_right_root_is_not_a_fork(monkeypatch) -> None:
+    monkeypatch.setattr(merkle, "consistency_proof", lambda *_: [])
+    async with asked(Restored(leaves_of("abcde"))) as client:
+        since = note(tree_of(leaves_of("abc")))
+        await raised(errors.ProtocolError, client.proofs.checkpoint(since=since))
+
+
+async def test_node_restorations_are_verified_or_at_least_parsed() -> None:
+    good = cut("a")
+    shown = good, Note(good.text, alone(1).signatures), alone(1)
+    async with asked(*(Restored(leaves_of("ab"), each) for each in shown)) as client:
+        honest, forging, broken = client.endpoints
+        assert await client.proofs.node_restorations(honest) == (good,)
+        await raised(errors.ProtocolError, client.proofs.node_restorations(forging))
+        async with AsyncClient([broken], GENESIS.ledger_id, tls=None) as without_genesis:
+            await raised(errors.ProtocolError, without_genesis.proofs.node_restorations(broken))
+
+
+async def test_a_backup_reads_from_and_reports_to_the_chosen_nodes(network) -> None:
+    async with asked(*(Teller(alone(raft_id)) for raft_id in (1, 2, 3))) as client:
+        proofs, second = client.proofs, client.endpoints[1]
+        pages = (pb.GetBlocksResponse(blocks=[{"block": x, "applied": b"r"}]) for x in (b"2", b"3"))
+        network.script(rpc.GET_BLOCKS, grpc.StatusCode.UNAVAILABLE, *pages)
+        assert await proofs.blocks(1) == [(b"2", b"r")]
+        assert await proofs.blocks(1, endpoint=client.endpoints[2]) == [(b"3", b"r")]
+        assert [x async for x in proofs.notes(TREE.size, endpoints=[second])] == [alone(2)]
+        network.script(rpc.REPORT_BACKUP, *[rpc.REPORT_BACKUP.decode(b"")] * 2)
+        assert await proofs.report_backup(skip=[second]) == 1
+
+
+async def test_authorities_and_members_follow_the_ledger(network) -> None:
+    ledger, certificates = Ledger(), (b"old", b"new")
+    old, new = (ssl.DER_cert_to_PEM_cert(each).encode() for each in certificates)
+    steps = [
+        ledger.send(OPERATORS[0], authority(operation, sha256(each).digest())).encode()
+        for operation, each in ((1, b"old"), (1, b"new"), (2, b"old"))
+    ]
+    await (node := Teller(None)).start()
+    network.script(rpc.GET_MEMBERS, pb.GetMembersResponse(steps=steps, step_count=3))
+    for genesis, tls, expected in (
+        (ledger.genesis.ledger_id, old + new, old + new),
+        (ledger.genesis, None, None),
+        (ledger.genesis, old + new, new),
+    ):
+        async with AsyncClient([node.address], genesis, tls=tls) as client:
+            assert await client.proofs.authorities() == expected
+    await node.stop()
+    async with AsyncClient([node.address], ledger.genesis, tls=None) as client:
+        await raised(errors.ConnectionFailed, client.proofs.members())

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from tests.client.conftest import Market
+from tests.client.memory_network import in_memory
 
 from tallystick import limits
 from tallystick.building.envelopes import split
@@ -13,6 +14,7 @@ def counts(market: Market) -> list[int]:
     return [len(list(split(message))) for message in market.cluster.nodes[0].messages]
 
 
+@in_memory
 async def test_calls_in_one_event_loop_iteration_are_batched(market: Market) -> None:
     await asyncio.gather(
         *(
@@ -23,6 +25,7 @@ async def test_calls_in_one_event_loop_iteration_are_batched(market: Market) -> 
     assert counts(market) == [64]
 
 
+@in_memory
 async def test_looping_callers_stay_batched(market: Market) -> None:
     async def caller() -> None:
         for _ in range(5):
@@ -33,6 +36,7 @@ async def test_looping_callers_stay_batched(market: Market) -> None:
     assert len(counts(market)) < 40
 
 
+@in_memory
 async def test_calls_beyond_the_in_flight_limit_are_queued_and_batched(
     market: Market,
 ) -> None:
@@ -71,6 +75,7 @@ async def test_large_envelopes_do_not_exceed_a_message(market: Market) -> None:
     assert sum(counts(market)) == 3
 
 
+@in_memory
 async def test_a_full_queue_makes_callers_wait(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
+from tests.client.memory_network import in_memory
 
 from tallystick import OutcomeUnknown, Receipt, errors, limits
 from tallystick.building.envelopes import pack, split
@@ -13,8 +14,6 @@ from tallystick.transport.bulk_submit_stream import MessageOutcome, status_codes
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_proto.transport.wire import SubmitResponse
-
-pytestmark = pytest.mark.thorough
 
 
 def message(market: Market, *amounts: int, valid_for_s: float = 60) -> bytes:
@@ -53,6 +52,7 @@ async def test_responses_arrive_in_order_with_an_outcome_per_envelope(market: Ma
     assert await balance(market) == 10
 
 
+@pytest.mark.thorough
 async def test_send_blocks_when_the_stream_window_is_full(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.gate = asyncio.Event()
@@ -80,6 +80,7 @@ async def test_send_blocks_when_the_stream_window_is_full(market: Market) -> Non
         Manner.NONSENSE,
     ],
 )
+@pytest.mark.thorough
 async def test_a_broken_stream_is_opened_again_and_nothing_is_paid_twice(
     market: Market, manner: Manner
 ) -> None:
@@ -92,6 +93,7 @@ async def test_a_broken_stream_is_opened_again_and_nothing_is_paid_twice(
     assert await balance(market) == 30
 
 
+@pytest.mark.thorough
 async def test_stream_fails_over_from_a_hanging_node(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.COMMIT_AND_HANG)
     async with market.new_client(attempt_timeout_s=0.2) as client, client.stream() as stream:
@@ -100,6 +102,7 @@ async def test_stream_fails_over_from_a_hanging_node(market: Market) -> None:
     assert await balance(market) == 10
 
 
+@pytest.mark.thorough
 async def test_stream_survives_leader_failure(market: Market) -> None:
     cluster = market.cluster
     async with market.client.stream() as stream:
@@ -111,6 +114,7 @@ async def test_stream_survives_leader_failure(market: Market) -> None:
     assert await balance(market) == 40
 
 
+@in_memory
 async def test_too_late_after_a_lost_response_is_retried_until_resolved(market: Market) -> None:
     """Committed, response lost, then TOO_LATE from a node without the id: resent until known."""
     cluster = market.cluster
@@ -124,6 +128,7 @@ async def test_too_late_after_a_lost_response_is_retried_until_resolved(market: 
     assert await balance(market) == 5
 
 
+@in_memory
 async def test_access_denied_after_a_lost_response_is_not_final(market: Market) -> None:
     cluster = market.cluster
     cluster.nodes[0].manners.append(Manner.DROP_ANSWER)
@@ -134,6 +139,7 @@ async def test_access_denied_after_a_lost_response_is_not_final(market: Market) 
     assert receipt.duplicate
 
 
+@in_memory
 async def test_stream_deadline_raises_outcome_unknown(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +155,7 @@ async def test_stream_deadline_raises_outcome_unknown(
     assert await balance(market) == 5
 
 
+@pytest.mark.thorough
 async def test_denied_stream_and_malformed_message_raise_errors(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.DENY)
     async with market.client.stream() as stream:
@@ -160,6 +167,7 @@ async def test_denied_stream_and_malformed_message_raise_errors(market: Market) 
                 await stream.send(broken)
 
 
+@pytest.mark.thorough
 async def test_exception_in_context_manager_cancels_pending_sends(market: Market) -> None:
     market.cluster.nodes[0].gate = asyncio.Event()
     futures: list[asyncio.Future[MessageOutcome]] = []
@@ -206,6 +214,7 @@ def full_envelope() -> bytes:
     return header.ljust(1 << 20, b"\x01")
 
 
+@in_memory
 async def test_a_message_that_was_cancelled_in_the_queue_is_not_sent(market: Market) -> None:
     async with market.client.stream() as stream:
         await (await stream.send(message(market, 1)))
@@ -214,6 +223,7 @@ async def test_a_message_that_was_cancelled_in_the_queue_is_not_sent(market: Mar
     assert await balance(market) == 1_011
 
 
+@in_memory
 async def test_partly_paid_message_ends_with_an_unknown_outcome(market: Market) -> None:
     market.cluster.nodes[0].manners.extend([Manner.OVERLOADED_LATER] * 1_000)
     async with market.client.stream() as stream:

@@ -6,9 +6,12 @@ from copy import deepcopy
 
 import pytest
 from tests.client.fake_node import Manner
+from tests.client.memory_network import in_memory
 
 import tallystick as ts
 from tallystick import limits
+
+pytestmark = in_memory
 
 
 @pytest.fixture
@@ -117,7 +120,6 @@ async def test_a_cancelled_capture_completes_before_the_client_closes(market, pr
     assert all(each.ok for each in await asyncio.gather(*calls[1:]))
 
 
-@pytest.mark.thorough
 async def test_resolve_describes_the_callers_own_record(market, provider, holds):
     market.cluster.leader.manners.append(Manner.COMMIT_AND_HANG)
     amounts = dict(zip(holds, (101, 20, 30), strict=True))
@@ -139,7 +141,6 @@ async def test_a_short_deadline_ends_only_its_own_wait(market, provider, holds):
     assert (await patient).envelope_id == error.envelope_id
 
 
-@pytest.mark.thorough
 async def test_an_unconfirmed_rejection_delays_no_other_capture(market, provider, holds):
     for node in market.cluster.nodes[1:]:
         await node.stop()

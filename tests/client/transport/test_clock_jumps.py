@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from tests.client.memory_network import in_memory
 from tests.client.transport.hostile_node import refusal
 
 from tallystick import InvalidEnvelope, NodeClockJumped, NoLeader, OutcomeUnknown, Stored
@@ -11,6 +12,8 @@ from tallystick.transport.clock_jumps import JumpReports
 from tallystick.transport.submit_outcomes import PendingEnvelope, apply_response, record_clock_jump
 from tallystick_ledger.codes import Code
 from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
+
+pytestmark = in_memory
 
 
 def jump(market, monkeypatch, *, leader_ms, followers_ms, attempts=1_000):

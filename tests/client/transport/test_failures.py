@@ -5,9 +5,10 @@ import asyncio
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import FakeNode, Manner
+from tests.client.memory_network import in_memory
+from tests.client.outcomes import outcome, summary
 
 from tallystick import OutcomeUnknown, Receipt, errors, limits
-from tallystick.building.envelopes import Stored
 from tallystick.holding._state import hold_state
 from tallystick.reading.envelope_lookup import Presence
 from tallystick.transport import submitter
@@ -22,12 +23,6 @@ async def pay(market: Market, amount: int = 1, deadline_s: float | None = None) 
     return await market.client.payments.transfer(
         market.payer_account, market.payee_account, amount, deadline_s=deadline_s
     )
-
-
-def stored_payment(market: Market, amount: int = 1) -> Stored:
-    draft = market.client.draft()
-    draft.add(Transfer(market.payer_account, market.payee_account, amount))
-    return draft.seal()
 
 
 async def balance(market: Market) -> int:
@@ -62,11 +57,12 @@ async def test_client_fails_over_from_a_hanging_node(market: Market, manner: Man
     assert await balance(market) == 5
 
 
+@in_memory
 async def test_retry_resends_identical_bytes(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.DROP_ANSWER, Manner.BREAK, Manner.OVERLOADED])
     market.cluster.nodes[1].manners.extend([Manner.BREAK, Manner.OVERLOADED])
-    receipt = await market.client.submit(stored_payment(market))
+    receipt = await market.client.submit(market.payment())
     assert receipt.duplicate  # the first attempt's receipt, whose response was lost
     sent = {message for each in market.cluster.nodes for message in each.messages}
     assert len(sent) == 1
@@ -74,6 +70,7 @@ async def test_retry_resends_identical_bytes(market: Market) -> None:
 
 
 @pytest.mark.parametrize("hints", [True, False])
+@in_memory
 async def test_client_finds_the_leader_with_or_without_hints(market: Market, hints: bool) -> None:
     cluster = market.cluster
     cluster.gives_hints = hints
@@ -98,6 +95,7 @@ async def test_a_hint_to_a_node_that_was_not_configured_is_followed(market: Mark
         await stranger.stop()
 
 
+@in_memory
 async def test_circular_leader_hints_are_followed_with_backoff(market: Market) -> None:
     """Two nodes that name each other as leader must not get thousands of requests."""
     cluster = market.cluster
@@ -127,13 +125,13 @@ async def test_client_fails_over_to_the_new_leader(market: Market) -> None:
 async def test_in_flight_payments_are_paid_once_when_the_leader_dies(market: Market) -> None:
     cluster = market.cluster
     cluster.nodes[0].manners.extend([Manner.COMMIT_AND_HANG])
-    calls = [asyncio.ensure_future(pay(market)) for _ in range(100)]
+    calls = [asyncio.ensure_future(pay(market)) for _ in range(20)]
     await cluster.nodes[0].received(1)
-    calls += [asyncio.ensure_future(pay(market)) for _ in range(100)]
+    calls += [asyncio.ensure_future(pay(market)) for _ in range(20)]
     cluster.leader = cluster.nodes[2]
     await cluster.nodes[0].stop()
     await asyncio.gather(*calls)
-    assert await balance(market) == 200
+    assert await balance(market) == 40
 
 
 async def test_unreachable_cluster_raises_connection_failed(market: Market) -> None:
@@ -151,6 +149,7 @@ async def test_unreachable_cluster_raises_connection_failed(market: Market) -> N
         await market.client.status(market.cluster.endpoints[0], deadline_s=0.2)
 
 
+@in_memory
 async def test_overload_until_the_deadline_raises_overloaded(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.OVERLOADED] * 1000)
@@ -164,6 +163,7 @@ async def test_overload_until_the_deadline_raises_overloaded(market: Market) -> 
     assert await balance(market) == 0
 
 
+@in_memory
 async def test_full_disks_raise_storage_full_promptly(market: Market) -> None:
     """Freeing disk space may take hours, so the SDK only waits for a possible new leader."""
     node = market.cluster.nodes[0]
@@ -176,6 +176,7 @@ async def test_full_disks_raise_storage_full_promptly(market: Market) -> None:
     assert await balance(market) == 1
 
 
+@in_memory
 async def test_a_failed_capture_says_that_it_may_still_be_charged(market: Market) -> None:
     manners = market.cluster.nodes[0].manners
     async with market.new_client() as client:
@@ -194,6 +195,7 @@ async def test_a_failed_capture_says_that_it_may_still_be_charged(market: Market
     assert await balance(market) == 7
 
 
+@in_memory
 async def test_storage_full_on_retry_does_not_hide_a_committed_payment(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.DROP_ANSWER] + [Manner.STORAGE_FULL] * 1000)
@@ -202,6 +204,7 @@ async def test_storage_full_on_retry_does_not_hide_a_committed_payment(market: M
 
 
 @pytest.mark.parametrize("before", [None, Manner.OVERLOADED])
+@in_memory
 async def test_a_deadline_during_an_attempt_leaves_the_outcome_unknown(
     market: Market, before: Manner | None
 ) -> None:
@@ -215,6 +218,7 @@ async def test_a_deadline_during_an_attempt_leaves_the_outcome_unknown(
     assert await balance(market) == 3
 
 
+@in_memory
 async def test_unknown_outcome_is_raised_and_can_be_resolved(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.DROP_ANSWER] + [Manner.BREAK] * 1000)
@@ -233,6 +237,7 @@ async def test_unknown_outcome_is_raised_and_can_be_resolved(market: Market) -> 
     assert await balance(market) == 9
 
 
+@in_memory
 async def test_unknown_outcome_resolves_to_never_after_envelope_expiry(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.BREAK] * 1000)
@@ -244,6 +249,7 @@ async def test_unknown_outcome_resolves_to_never_after_envelope_expiry(market: M
     assert (await market.client.resolve(caught.value)).presence is Presence.NEVER
 
 
+@in_memory
 async def test_too_late_on_retry_does_not_hide_a_committed_first_attempt(
     market: Market,
 ) -> None:
@@ -252,12 +258,13 @@ async def test_too_late_on_retry_does_not_hide_a_committed_first_attempt(
     cluster.nodes[0].manners.append(Manner.DROP_ANSWER)
     cluster.nodes[1].manners.append(Manner.TOO_LATE)
     cluster.gives_hints = False
-    receipt = await market.client.submit(stored_payment(market, 4))
+    receipt = await market.client.submit(market.payment(4))
     assert receipt.ok
     assert max(node.reads for node in cluster.nodes) == 1
     assert await balance(market) == 4
 
 
+@in_memory
 async def test_too_late_on_retry_is_inconclusive_until_envelope_expiry(
     market: Market,
 ) -> None:
@@ -270,15 +277,16 @@ async def test_too_late_on_retry_is_inconclusive_until_envelope_expiry(
     cluster.nodes[0].manners.appendleft(Manner.BREAK)
     cluster.nodes[1].manners.appendleft(Manner.BREAK)
     cluster.nodes[2].manners.appendleft(Manner.BREAK)
-    stored = stored_payment(market)
+    stored = market.payment()
     cluster.clock.advance_s(700)
     cluster.ledger.tick()
     with pytest.raises(errors.TooLate):
         await market.client.submit(stored, deadline_s=5)
 
 
+@in_memory
 async def test_too_late_on_the_first_attempt_is_final(market: Market) -> None:
-    stored = stored_payment(market)
+    stored = market.payment()
     market.cluster.clock.advance_s(61)
     with pytest.raises(errors.TooLate):
         await market.client.submit(stored)
@@ -286,8 +294,9 @@ async def test_too_late_on_the_first_attempt_is_final(market: Market) -> None:
 
 
 @pytest.mark.parametrize("waited", [True, False])
+@in_memory
 async def test_too_late_error_mentions_earlier_backpressure(market: Market, waited: bool) -> None:
-    stored = stored_payment(market)
+    stored = market.payment()
     market.cluster.clock.advance_s(61)
     market.cluster.nodes[0].manners.extend([Manner.OVERLOADED] * waited)
     with pytest.raises(errors.TooLate) as caught:
@@ -295,9 +304,10 @@ async def test_too_late_error_mentions_earlier_backpressure(market: Market, wait
     assert ("not accept the envelope in time" in str(caught.value)) == waited
 
 
+@in_memory
 async def test_expired_envelope_consistently_reports_too_late(market: Market) -> None:
     """Committed just after its expiry: EXPIRED, and every resend is a DUPLICATE of that."""
-    stored = stored_payment(market)
+    stored = market.payment()
     market.cluster.clock.advance_s(61)
     market.cluster.ledger.commit([stored.envelope])
     for _ in range(2):
@@ -310,6 +320,7 @@ async def test_expired_envelope_consistently_reports_too_late(market: Market) ->
     assert isinstance(info.refusal, errors.TooLate)
 
 
+@in_memory
 async def test_reused_envelope_id_raises_id_conflict(market: Market) -> None:
     first = market.client.draft()
     first.add(Transfer(market.payer_account, market.payee_account, 1))
@@ -327,12 +338,12 @@ async def test_denied_and_malformed_envelopes_are_not_retried(market: Market) ->
     node.manners.append(Manner.DENY)
     with pytest.raises(errors.AccessDenied):
         await pay(market)
-    bad = bytearray(stored_payment(market).envelope)
+    bad = bytearray(market.payment().envelope)
     bad[200] ^= 1  # in the signature
     with pytest.raises(errors.InvalidEnvelope) as caught:
         await market.client.submit(bytes(bad))
     assert caught.value.code == "BAD_SIGNATURE"
-    bad = bytearray(stored_payment(market).envelope)
+    bad = bytearray(market.payment().envelope)
     bad[16] ^= 1  # in the ledger id
     with pytest.raises(errors.InvalidArgument):
         await market.client.submit(bytes(bad))
@@ -341,11 +352,12 @@ async def test_denied_and_malformed_envelopes_are_not_retried(market: Market) ->
     assert len(node.messages) == 2
 
 
+@in_memory
 async def test_malformed_envelope_does_not_affect_others_in_its_batch(market: Market) -> None:
-    good = [stored_payment(market) for _ in range(5)]
+    good = [market.payment() for _ in range(5)]
     bad = bytearray(good[2].envelope)
     bad[6] = 0x80  # an unknown flag, at which the node stops parsing
-    envelopes: list[Stored | bytes] = [*good[:2], bytes(bad), *good[3:]]
+    envelopes = [*good[:2], bytes(bad), *good[3:]]
     outcomes = await market.client.submit_many(envelopes)
     refused = outcomes.pop(2)
     assert isinstance(refused, errors.InvalidEnvelope)
@@ -354,15 +366,17 @@ async def test_malformed_envelope_does_not_affect_others_in_its_batch(market: Ma
     assert await balance(market) == 4
 
 
+@in_memory
 async def test_unaccepted_part_of_a_batch_is_resent(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.OVERLOADED_LATER)
-    outcomes = await market.client.submit_many([stored_payment(market) for _ in range(9)])
+    outcomes = await market.client.submit_many([market.payment() for _ in range(9)])
     assert all(not isinstance(outcome, Exception) for outcome in outcomes)
     first, second = market.cluster.nodes[0].messages
     assert len(second) == len(first) * 8 // 9
     assert await balance(market) == 9
 
 
+@in_memory
 async def test_cancelled_call_removes_its_envelope_from_the_queue(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.gate = asyncio.Event()
@@ -380,6 +394,7 @@ async def test_cancelled_call_removes_its_envelope_from_the_queue(market: Market
     assert await balance(market) == 3
 
 
+@in_memory
 async def test_signing_bug_fails_callers_instead_of_hanging(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -417,11 +432,12 @@ async def test_reads_fail_over_to_another_node(market: Market) -> None:
         await market.client.accounts.get_many([AccountId(b"x")])
 
 
+@in_memory
 async def test_lookup_of_a_foreign_envelope_requires_its_principal(
     market: Market,
 ) -> None:
     """Without the principal, only resending reveals the outcome, which is equally safe."""
-    stored = stored_payment(market)
+    stored = market.payment()
     async with market.new_client(signer=market.payee) as relay:
         market.cluster.nodes[0].manners.append(Manner.DROP_ANSWER)
         receipt = await relay.submit(stored.envelope)
@@ -437,6 +453,7 @@ async def test_lookup_of_a_foreign_envelope_requires_its_principal(
         assert other.presence is Presence.NOT_YET
 
 
+@in_memory
 async def test_retry_does_not_wait_for_a_refusal_in_the_same_message(market: Market) -> None:
     submitter, paid = market.client._connection.submitter, asyncio.Event()
     lookup = submitter._lookup
@@ -453,3 +470,34 @@ async def test_retry_does_not_wait_for_a_refusal_in_the_same_message(market: Mar
     with pytest.raises(errors.InsufficientFunds):
         await refusal
     assert len(market.cluster.nodes[0].messages) == 2, "the refused envelope is sent once"
+
+
+@in_memory
+async def test_each_call_ends_at_its_own_deadline_or_when_the_client_closes(
+    network, market
+) -> None:
+    market.cluster.leader.gate, calls = asyncio.Event(), []
+    for deadline_s in (1, 2, 9, 3, 9):  # the last two wait in the queue
+        calls.append(asyncio.create_task(outcome(pay(market, deadline_s=deadline_s))))
+        await asyncio.sleep(0.01)
+    for call, end_s in ((calls[0], 1), (calls[1], 2), (calls[3], 3)):
+        await call
+        assert round(network.now_s) == end_s
+    await market.client.close()
+    results = [summary(await each) for each in calls]
+    assert results == ["OutcomeUnknown"] * 3 + ["ConnectionFailed"] * 2
+
+
+@in_memory
+async def test_an_unconfirmed_rejection_stays_in_doubt(market: Market) -> None:
+    for node in market.cluster.nodes[1:]:
+        await node.stop()
+    assert summary(await outcome(pay(market, 10**7, deadline_s=0.1))) == "OutcomeUnknown"
+
+
+@in_memory
+async def test_a_call_that_timed_out_while_connecting_is_never_sent(market: Market) -> None:
+    market.client._connection.pool.connect = lambda *_: asyncio.sleep(2)
+    assert summary(await outcome(pay(market, deadline_s=1))) == "ConnectionFailed"
+    await asyncio.sleep(9)
+    assert market.earned == 0

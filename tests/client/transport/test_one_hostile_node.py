@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.client.conftest import Market
-from tests.client.relay import Relay
+from tests.client.memory_network import in_memory
 from tests.client.transport.hostile_node import liar, market, refusal
 
 from tallystick import (
@@ -33,6 +33,8 @@ from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import Result
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
+
+pytestmark = in_memory
 
 __all__ = ["market"]  # fixtures
 
@@ -247,14 +249,11 @@ async def test_hostile_node_cannot_falsify_unit_decimals(market: Market) -> None
 
 async def test_a_node_cannot_confirm_itself_at_a_second_address(market: Market) -> None:
     node = liar(market)
-    async with Relay(node.address) as alias:
-        hint = wire.LeaderHint(1, alias.address)
-        node.lies = [refusal(Code.NOT_LEADER, leader=hint), refusal(Code.TOO_LATE)]
-        node.envelope_lie = pb.GetEnvelopeResponse(presence=Presence.NEVER.value)
-        await market.client.payments.transfer(
-            market.payer_account, market.payee_account, 100, deadline_s=5
-        )
-    assert not node.lies
+    await (alias := replace(node, port=0, lies=[refusal(Code.TOO_LATE)])).start()
+    node.lies = [refusal(Code.NOT_LEADER, leader=wire.LeaderHint(1, alias.address))]
+    node.envelope_lie = alias.envelope_lie = pb.GetEnvelopeResponse(presence="NEVER")
+    await market.client.payments.transfer(*market.accounts, 100, deadline_s=5)
+    assert not alias.lies
 
 
 async def test_refusal_of_an_old_correction_is_typed_but_unconfirmed(market: Market) -> None:
