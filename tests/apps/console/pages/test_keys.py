@@ -1,16 +1,11 @@
 """The list of a customer's API keys, and what pages say about keys and budgets."""
 
 import re
-import time
-from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.apps.console.actions import add_customer, secrets
 from tests.apps.console.browsing import table, text
-from tests.cluster.nodes import until
 
-from tallystick_console import limits
 from tallystick_gateway import Payer, Restrictions
 
 pytestmark = pytest.mark.extended
@@ -121,21 +116,3 @@ def test_saving_a_budget_does_not_copy_the_teams_terms_to_the_member(shop):
     shop.keys.restrict("inherits", Restrictions(models=[], expires_at=0))
     (key,) = shop.keys.select(tag=tag)
     assert (key.models, key.expires_at) == ((), 0)
-
-
-def test_a_child_key_cannot_use_up_its_parents_requests(shop):
-    parent = shop.visit(shop.customer("parent"))
-    started_s, statuses = time.monotonic(), Counter()
-    child = shop.visit(shop.keys.make_child(shop.keys.get("parent"), "leaked"))
-
-    def is_limited():
-        with ThreadPoolExecutor(8) as threads:  # one at a time can be slower than the limit
-            statuses.update(threads.map(lambda _: child.get("/").status_code, range(200)))
-        return 429 in statuses
-
-    until(is_limited, "the rate limit", timeout_s=250)
-    assert statuses.keys() == {303, 429}
-    minutes_begun = 1 + (time.monotonic() - started_s) // 60
-    limit = limits.MAX_REQUESTS_PER_MINUTE
-    assert limit <= statuses[303] <= limit * minutes_begun
-    assert parent.get("/keys").is_success

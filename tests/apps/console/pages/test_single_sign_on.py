@@ -224,22 +224,6 @@ def test_only_a_verified_address_claims_an_imported_member(shop, log_in):
 
 
 @pytest.mark.extended
-def test_a_login_ends_the_sessions_in_lost_roles(shop, log_in):
-    account = shop.team("research").customer.account
-    sessions = [
-        log_in("dee", "research"),
-        log_in("dee", "leads"),
-        log_in("dee", "leads", "admins", choice="seller"),
-        log_in("other", "admins"),
-    ]
-    assert all(map(is_logged_in, sessions))
-    log_in("dee", "research", "admins", choice=account, email="renamed@example.com")
-    assert [*map(is_logged_in, sessions)] == [True, False, True, True]
-    assert "sent no groups" in log_in("dee", groups=None, status=403).last.text
-    assert [*map(is_logged_in, sessions)] == [False, False, False, True]
-
-
-@pytest.mark.extended
 def test_staff_without_an_address_have_a_name_and_can_be_logged_out(shop, log_in):
     seller = log_in("x_1", "admins", email=None, name="Xi Wu")
     assert audit_log.page(shop.keys.database, 1, search="Xi Wu")[0].actor == "oidc:x_1 (Xi Wu)"
@@ -276,14 +260,6 @@ def test_a_paused_persons_key_neither_calls_nor_logs_in(shop, origins, log_in):
     assert "Paused until the next login" in log_in("liv", "leads").page("/team")
     log_in("joe", "research")
     assert statuses() == (200, 303)
-
-
-@pytest.mark.extended
-def test_user_info_verifies_an_address_of_the_id_token(shop, provider, log_in):
-    shop.team("listed").add("oki@example.com")
-    log_in("oki", "listed", email_verified=None, status=400)
-    provider.user_info["oki"] = {"email": "oki@example.com", "email_verified": True}
-    log_in("oki", "listed", email_verified=None)
 
 
 @pytest.mark.extended

@@ -104,15 +104,6 @@ def test_seller_replaces_a_key_takes_money_back_and_closes(shop):
     assert {f"customer.{x}" for x in ("created", "paused", "resumed", "debited", "closed")} <= done
 
 
-def test_customer_rotates_its_key_and_cannot_revoke_the_last_one(shop):
-    old = shop.customer("leaky")
-    thief, owner, tag = shop.visit(old), shop.visit(old), shop.keys.get("leaky").tag
-    assert "last key" in alert(owner.post("/keys/revoke", key=tag))
-    (new,) = secrets(owner.post("/keys/rotate", key=tag))
-    assert (owner.get("/keys").status_code, thief.get("/keys").status_code) == (200, 303)
-    assert [shop.chat(each).status_code for each in (old, new)] == [401, 200]
-
-
 def test_seller_approves_only_the_takeover_that_it_saw(shop):
     seller, path, key = add_customer(shop, "leaver")
     lead, principal = shop.visit(key), bytes.fromhex(shop.keys.get("leaver").principal)

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import time
 from ipaddress import ip_network
+from unittest.mock import AsyncMock, Mock
 from urllib.parse import urljoin
 
 import httpx
@@ -23,7 +24,7 @@ from tallystick_console.web import app, login_pages
 from tallystick_console.web.site import PageRequest, Site
 from tallystick_gateway import Gateway
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.http.console_proxy import client_address
+from tallystick_gateway.http.console_proxy import ConsoleProxy, client_address
 from tallystick_gateway.settings import Console, Stripe
 
 NGINX = """
@@ -123,6 +124,7 @@ def test_a_server_error_is_logged_with_its_reason(error, caplog):
     ("peer", "trusted", "expected"),
     [
         ("100.64.0.9", None, "3.3.3.3"),
+        ("4.4.4.4", None, "4.4.4.4"),
         ("10.0.0.1", [], "10.0.0.1"),
         ("10.0.0.1", ["3.3.3.0/24", "::/0"], "10.0.0.1"),
         ("4.4.4.4", ["4.4.4.4"], "3.3.3.3"),
@@ -133,3 +135,12 @@ def test_the_client_is_the_last_address_that_is_not_a_trusted_proxy(peer, truste
     scope = {"client": (peer, 1), "headers": [(b"x-forwarded-for", b"1.1.1.1, 2.2.2.2, 3.3.3.3")]}
     proxies = trusted and [*map(ip_network, trusted)]
     assert client_address(Exchange(scope, None, None), proxies) == expected
+
+
+async def test_a_client_cannot_choose_the_address_that_the_console_sees(tmp_path):
+    proxy = ConsoleProxy(str(tmp_path / "socket"), None)
+    await proxy.close()
+    proxy._session = Mock(request=AsyncMock(side_effect=lambda *_, headers, **__: headers))
+    scope = {"method": "GET", "raw_path": b"/console", "query_string": b""}
+    exchange = Exchange(scope | {"headers": [(b"x-tallystick-client", b"chosen")]}, None, None)
+    assert await proxy._request(exchange, "real", b"") == [("x-tallystick-client", "real")]

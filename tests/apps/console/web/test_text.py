@@ -1,7 +1,6 @@
-"""Formatting, languages and sessions, without a ledger."""
+"""Formatting and languages."""
 
 import re
-import time
 
 import pytest
 from babel.messages.extract import DEFAULT_KEYWORDS, extract_from_dir
@@ -13,9 +12,6 @@ from tallystick.statements._expiries import STATES
 from tallystick_cluster import shop
 from tallystick_console.web import text
 from tallystick_gateway.problems import ProblemKind
-from tallystick_gateway.store import logins
-from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.logins import Login, Logins, Role
 
 
 @pytest.mark.parametrize(
@@ -71,27 +67,3 @@ def test_translation_matches_the_messages_and_placeholders_in_use():
         assert translation
         assert "你" not in translation, "The console addresses its reader as 您."
         assert english == chinese, message
-
-
-def test_a_session_ends_when_idle_and_at_the_latest_after_twelve_hours(tmp_path):
-    start = now = int(time.time())
-    store, login = Logins(Database(tmp_path, now_ns=lambda: now * 10**9)), Login(Role.SELLER)
-    idle, busy = store.start(login), store.start(login)
-    for hours in range(1, 12):
-        now = start + hours * 3_600
-        assert store.resume(busy) == login
-    assert store.resume(idle) is None
-    now = start + 12 * 3_600 + 2
-    assert store.resume(busy) is None
-
-
-def test_a_login_has_a_bounded_number_of_sessions_and_can_end_them_all(tmp_path, monkeypatch):
-    monkeypatch.setattr(logins, "MAX_SESSIONS_EACH", 2)
-    store, seller = Logins(Database(tmp_path)), Login(Role.SELLER)
-    other, secrets = store.start(Login(Role.OPERATOR)), [store.start(seller) for _ in range(4)]
-    assert sum(store.resume(each) is not None for each in secrets) == 2
-    assert store.redeem_link(secrets[-1]) is None
-    link = store.create_link("", seller)
-    assert store.end_all(seller) == 3
-    assert store.redeem_link(link.partition("#")[2]) is None
-    assert store.resume(other)

@@ -5,10 +5,11 @@ from dataclasses import dataclass
 import pytest_asyncio
 from tests.apps.gateway.conftest import Place
 
-from tallystick import AsyncClient
+from tallystick import AsyncClient, KeyFile, write_key_file
 from tallystick_gateway import ApiKeys, Settings
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.teams import MemberState
+from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.customers import Customer
 
 
@@ -24,6 +25,17 @@ class Seller:
             market = self.place.market
             await market.client.units.issue(market.unit, customer.id, money, signer=market.payer)
         return customer, secret
+
+    async def open_float(self) -> None:
+        market = self.place.market
+        account = (await market.client.accounts.open(market.unit)).id
+        await market.client.units.issue(market.unit, account, 100_000)
+        top_up, owner = TopUp(account=account.hex()), market.payer
+        write_key_file(self.settings.file(top_up.key), KeyFile(owner.key, owner.principal))
+        self.settings = self.service.settings = self.settings.model_copy(update={"top_up": top_up})
+
+    def balance(self, team: Customer) -> int:
+        return self.place.market.cluster.ledger.state.accounts[team.id].available
 
     async def chat(self, gateway, key: str, **fields):
         body = {"messages": [{"role": "user", "content": "Hello!"}], "max_tokens": 5} | fields

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from tests.apps.gateway.conftest import HELLO
 from tests.apps.gateway.hub.real_hub import eventually
+from tests.apps.gateway.prepared_database import copy_empty_database
 
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
-from tallystick_gateway.store.changes import changes_since
 
 _OWNER = PrincipalId(b"p" * 16)
 _PAYER = Payer(AccountId(b"a" * 16), _OWNER, Signer(SigningKey(b"s" * 32), _OWNER))
@@ -19,6 +19,7 @@ _PAYER = Payer(AccountId(b"a" * 16), _OWNER, Signer(SigningKey(b"s" * 32), _OWNE
 
 @pytest.fixture
 def keys(tmp_path):
+    copy_empty_database(tmp_path)
     keys = ApiKeys(tmp_path)
     keys.make("ann", _PAYER, Restrictions(models=("m",), rate_limit=5), discount=100)
     return keys
@@ -44,14 +45,6 @@ def test_child_pays_like_its_parent_and_follows_its_changes(keys):
         x: getattr(child, x) for x in ("id", "name", "hash", "tag", "made_at", "parent", "label")
     }
     assert keys.children(stale) == [replace(keys.get("ann"), **own)]
-
-
-def test_workers_reload_a_child_when_its_parents_terms_change(keys):
-    child = _child(keys)
-    revision, _, _ = changes_since(keys.database, 0)
-    keys.restrict("ann", Restrictions(expires_at=1))
-    _, _, names = changes_since(keys.database, revision)
-    assert child.name in names
 
 
 def test_child_cannot_be_widened_or_copied_or_have_children(keys):

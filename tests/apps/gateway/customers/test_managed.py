@@ -2,13 +2,22 @@
 
 import pytest
 
-from tallystick import CorrectionReason, KeyStatus, Scope, Signer, SigningKey, UnknownKey
+from tallystick import (
+    AccountFlags,
+    CorrectionReason,
+    KeyStatus,
+    MandateRow,
+    Scope,
+    Signer,
+    SigningKey,
+    UnknownKey,
+)
 from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.customers import budgets, custody
 from tallystick_gateway.customers.managed import Customers, takeover_code
 from tallystick_gateway.customers.rules import NewMember, split_name
 from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
-from tallystick_gateway.store import maintenance, members
+from tallystick_gateway.store import custody_seed, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.top_up.debits import Debits
@@ -276,17 +285,59 @@ async def test_account_that_is_out_of_reach_is_not_reported_as_closed(seller, tm
     assert not (await seller.service.approve_takeover(team, code)).is_managed
 
 
-@pytest.mark.thorough
-async def test_closing_waits_for_the_answer_to_a_dispute(seller):
-    service, (team, key) = seller.service, await seller.team()
-    async with Gateway(seller.settings) as gateway:
-        number = (await seller.chat(gateway, key)).json["tallystick"]["receipt"]
-    await service.client.disputes.open(
-        number, 1, CorrectionReason.OTHER, answer_within_s=600, signer=await service.owner(team)
+async def test_a_new_seed_locks_out_a_thief_and_recovers_the_funded_customers(
+    seller, tmp_path, monkeypatch
+):
+    async def active_keys():
+        rows = await client.keys(signer=await seller.service.owner(team))
+        return {x.key.hex() for x in rows if x.status is KeyStatus.ACTIVE}
+
+    monkeypatch.setattr(custody, "_READS_AT_ONCE", 1)
+    service, client, file = seller.service, seller.service.client, tmp_path / "seed"
+    (team, _), _ = await seller.team(limit={"total": 9}), await seller.team("empty", 0)
+    custody.export_seed(service.database, file)
+    assert file.stat().st_mode & 0o777 == 0o600
+    thief = await custody.find_owner(client, custody.owner_key(custody.read_seed(file), 0))
+    await client.keys.add(SigningKey(b"t" * 32), Scope.OWNER, signer=thief)
+    mandate = await client.mandates.give(
+        team.id, client.principal, 5, expires_in_s=900, signer=thief
     )
-    with pytest.raises(Rejected, match="dispute"):
+    with pytest.raises(ConfigurationError, match="already exists"):
+        custody.next_seed(service.database, file)
+    file.write_text(file.read_text().replace("-custody-", "-custody-00")[:-3])
+    with pytest.raises(ConfigurationError, match="typing error"):
+        custody.read_seed(file)
+
+    stolen, seed = await active_keys(), custody.next_seed(service.database, tmp_path / "new")
+    assert await custody.replace_seed(service, seed) == (2, [])
+    assert stolen & await active_keys() == {team.team_key}
+    assert service.keys.get("acme").spend_key in await active_keys()
+    (row,) = await client.rows.get(MandateRow, [mandate.id])
+    assert row is None or row.is_over(client.now_ns() + 10**9)
+
+    lose_database(seller)
+    ((found, balance),) = await custody.recover(seller.service, seed, gap=1)
+    assert (found.account, balance, len(await active_keys())) == (team.account, 10_000, 2)
+    assert (await seller.service.limit(found))["total"].amount == 9
+    stored = custody_seed.read(seller.service.database)
+    assert (stored.seed, stored.next_index) == (seed, 2)
+
+
+async def test_closing_waits_for_running_calls_and_open_disputes(seller):
+    service, (team, key) = seller.service, await seller.team()
+    client, owner = service.client, await service.owner(team)
+    hold = await client.holds.reserve(team.id, seller.settings.account, 70, signer=owner)
+    with pytest.raises(Rejected, match="calls are running"):
         await service.close(team)
     assert service.keys.payer(key) is None
-    await service.client.disputes.answer(number, 1)
+    number = (await client.holds.capture(hold.id, 70, final=True)).sequence
+    await client.disputes.open(number, 1, CorrectionReason.OTHER, answer_within_s=600, signer=owner)
+    with pytest.raises(Rejected, match="dispute"):
+        await service.close(team)
+    await client.disputes.answer(number, 1)
     assert (await service.close(team)).state == "closed"
-    assert (await service.account(team)).debits_posted == 10_000 + 1
+    row = await service.account(team)
+    assert (row.debits_posted, AccountFlags.CLOSED in row.flags) == (10_000 + 1, True)
+    for reopen in (service.replace_key(team), service.pause(team, is_paused=False)):
+        with pytest.raises(Rejected, match="is closed"):
+            await reopen

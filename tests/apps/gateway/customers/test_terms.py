@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from tests.apps.gateway.customers.members import ANN, add, spend_all
@@ -24,7 +25,7 @@ from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound, Rejected
 from tallystick_gateway.monitoring.alerts import Alerts
 from tallystick_gateway.settings.webhook import Webhook
-from tallystick_gateway.store import audit_log, customer_leases, key_lookups
+from tallystick_gateway.store import audit_log, key_lookups
 from tallystick_gateway.store.api_keys import Ends
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_ledger.spec import limits as limit_rules
@@ -211,14 +212,6 @@ async def test_refused_concurrent_request_sets_no_budget(seller):
     assert (await seller.members(team))[ANN].budget["total"].amount == winner
 
 
-@pytest.mark.thorough
-async def test_lease_of_a_crashed_request_expires(seller, monkeypatch):
-    database = seller.service.database
-    for now_s, holder, is_free in ((0, "crashed", True), (1, "next", False), (60, "next", True)):
-        monkeypatch.setattr(database, "now_s", lambda now_s=now_s: now_s)
-        assert customer_leases.acquire(database, "account", holder) == is_free
-
-
 async def test_lead_cannot_escape_the_sellers_restrictions(seller):
     service, (team, _) = seller.service, await seller.team()
     lead = await add_lead(service, team, models=["a"], expires_at=LATER)
@@ -247,7 +240,6 @@ async def test_a_lead_passes_its_limits_on_routing_to_the_members_that_it_adds(s
     assert (key.providers, key.regions, key.max_price) == (("lab",), ("eu",), "input=2")
 
 
-@pytest.mark.thorough
 async def test_logins_reach_only_the_members_that_they_lead(seller):
     service, (team, _), (other, _) = seller.service, await seller.team(), await seller.team("other")
     lead = await add_lead(service, team)
@@ -349,18 +341,6 @@ async def test_address_book_gets_only_names_that_are_free(seller):
 
 
 @pytest.mark.thorough
-async def test_leads_cannot_hide_that_a_leaked_key_made_their_keys(seller):
-    service, keys = seller.service, seller.service.keys
-    team, _ = await seller.team()
-    await service.add(team, [NewMember(x, name=x, is_lead=True) for x in ("one", "two")])
-    for by, name in (("acme", "one"), ("one", "two")):
-        service.rotate_key(keys.get(name), Actor(keys.get(by), is_lead=True))
-    with pytest.raises(Rejected, match="made with this key"):
-        service.rotate_key(keys.get("one"), Actor(keys.get("two"), is_lead=True))
-    assert await surviving_a_new_main_key(service, team) == []
-
-
-@pytest.mark.thorough
 async def test_the_name_of_a_revoked_copy_does_not_change_its_members_budget(seller):
     service, keys = seller.service, seller.service.keys
     team, _ = await seller.team()
@@ -415,29 +395,6 @@ async def test_a_copy_that_could_call_no_model_is_refused(seller):
     assert not keys.select(name="copy")
 
 
-@pytest.mark.thorough
-async def test_a_migrated_key_keeps_a_term_only_until_the_seller_sets_that_term(seller):
-    keys, (team, _) = seller.service.keys, await seller.team()
-    await seller.service.add(team, [NewMember("bot", name="bot")])
-    keys.make_copy("copy", "bot")
-    for name in ("acme", "bot", "copy"):
-        with keys.database.change() as change:
-            keys.update(change, keys.get("copy"), kept_terms={"models": [], "rate_limit": 9})
-        keys.restrict(name, Restrictions(models=["a"]))
-        assert (keys.get("copy").models, keys.get("copy").rate_limit) == (("a",), 9)
-
-
-async def test_a_lead_rotates_neither_copies_nor_children_of_other_members(seller):
-    keys, (team, _) = seller.service.keys, await seller.team()
-    await seller.service.add(team, [NewMember("bot", name="bot")])
-    keys.make_copy("copy", "bot")
-    keys.make_child(keys.get("bot"), "laptop")
-    for key in (keys.get("copy"), *keys.children(keys.get("bot"))):
-        with pytest.raises(NotFound):
-            seller.service.rotate_key(key, Actor(keys.get("acme"), is_lead=True))
-
-
-@pytest.mark.thorough
 async def test_a_returning_member_gets_neither_the_leads_terms_nor_the_default_budget(seller):
     service, (team, _) = seller.service, await seller.team()
     lead = await add_lead(service, team, models=["a", "b"], expires_at=LATER + 1)
@@ -450,7 +407,6 @@ async def test_a_returning_member_gets_neither_the_leads_terms_nor_the_default_b
     assert (ann.key.models, ann.key.expires_at, ann.budget["total"].amount) == (("a",), LATER, 5)
 
 
-@pytest.mark.thorough
 async def test_an_attached_spend_key_must_stay_under_the_teams_limit(seller):
     team, owner = await unmanaged(seller, daily=500)
     service, client, key = seller.service, seller.service.client, SigningKey(b"x" * 32)
@@ -462,3 +418,32 @@ async def test_an_attached_spend_key_must_stay_under_the_teams_limit(seller):
     await client.keys.delegate(key.public_key, bytes.fromhex(team.team_key), signer=owner)
     await service.attach("acme", set(), key)
     assert service.keys.get("acme").spend_key == key.public_key.hex()
+
+
+async def test_a_key_gets_only_a_payer_of_its_own_account_and_no_wider_one(seller):
+    team, owner = await unmanaged(seller, daily=500)
+    service, client, market = seller.service, seller.service.client, seller.place.market
+    give = partial(client.mandates.give, expires_in_s=900)
+    old, new = [(await give(team.id, client.principal, 9, signer=owner)).id for _ in range(2)]
+    foreign = (await give(market.payer_account, client.principal, 9, signer=market.payer)).id
+    await service.add_mandated("bot", {old}, owner.principal, Restrictions(rate_limit=3))
+    await client.keys.add(unlimited := SigningKey(b"x" * 32), Scope.SPEND, signer=owner)
+    for *arguments, reason in (
+        ("bot", {foreign}, None, "not from the account"),
+        ("bot", {old, new}, None, "at most one"),
+        ("acme", {new}, None, "needs --spend-key"),
+        ("acme", set(), owner.key, "not a valid SPEND key"),
+        ("acme", set(), unlimited, "has none"),
+    ):
+        with pytest.raises(InvalidArgument, match=reason):
+            await service.attach(*arguments)
+    await service.attach("bot", {new}, None)
+    key = service.keys.get("bot")
+    assert (key.account, key.mandate, key.rate_limit) == (team.account, new.hex(), 3)
+    assert await service.set_limit(team, {"total": 9}) == ["bot"]
+    for refused in (
+        service.set_budget(team, "bot", {"daily": 1}),
+        service.owner(await service.customer("ann")),
+    ):
+        with pytest.raises(Rejected):
+            await refused

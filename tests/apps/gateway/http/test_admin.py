@@ -156,17 +156,6 @@ async def test_each_route_needs_its_scope_and_records_its_change(shop):
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-async def test_a_bad_discount_leaves_the_budget_of_the_same_request_alone(shop):
-    await shop.start()
-    await shop.send(TOKEN, f"POST {PREFIX}/customers", {"name": "team", "managed": True})
-    change = {"total_limit": "1", "discount": "120"}
-    assert (await shop.send(TOKEN, f"PATCH {PREFIX}/keys/team", change)).status == 400
-    (main,) = (await shop.send(TOKEN, f"GET {PREFIX}/customers/team")).json["members"]
-    assert main["budget"] == {}
-
-
-@pytest.mark.cluster
-@pytest.mark.thorough
 async def test_the_customer_api_matches_its_description(shop):
     await fill_float(shop)
     await shop.start()

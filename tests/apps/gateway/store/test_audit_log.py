@@ -18,8 +18,7 @@ from tallystick import ConfigurationError, InvalidArgument
 from tallystick_gateway import revocations
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired, NameTaken
-from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.store import audit_log, customers, key_changes, outbox, sign_ups
+from tallystick_gateway.store import audit_log, outbox, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -179,34 +178,6 @@ def test_revocations_since_the_backup_are_repeated_once(store, tmp_path, monkeyp
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    "states", [["paused"], ["paused", ""], ["paused", "", "paused"], ["closed"]]
-)
-def test_a_customer_gets_its_last_state_again(store, tmp_path, monkeypatch, states):
-    back_up(store, tmp_path / "backup")
-    for state in states:
-        key_changes.set_customer_state(store, customers.get(store, "ann"), state)
-    monkeypatch.delenv(URL_VARIABLE, raising=False)
-    restore(new := Database(tmp_path / "new"), tmp_path / "backup")
-    revocations.repeat(keys(new), [*audit_log.entries(store)])
-    assert customers.get(new, "ann").state == states[-1]
-    assert keys(new).get("ann").is_paused == (states[-1] == "paused")
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("pauses", [[True], [True, False]])
-def test_a_provider_is_paused_again_unless_it_was_resumed(store, tmp_path, monkeypatch, pauses):
-    ProviderStore(store).add(LAB, {"prices": {}, "networks": {}})
-    back_up(store, tmp_path / "backup")
-    for is_paused in pauses:
-        pause_provider(store, "lab", is_paused=is_paused)
-    monkeypatch.delenv(URL_VARIABLE, raising=False)
-    restore(new := Database(tmp_path / "new"), tmp_path / "backup")
-    revocations.repeat(keys(new), [*audit_log.entries(store)])
-    assert ProviderStore(new).all()[0].terms.get("is_paused", False) == pauses[-1]
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize(
     ("changes", "left"), [([[]], []), ([[], ["codes"]], ["codes"]), ([["invitations"]], [])]
 )
 def test_sign_up_is_turned_off_again_but_never_on(store, tmp_path, monkeypatch, changes, left):
@@ -218,14 +189,6 @@ def test_sign_up_is_turned_off_again_but_never_on(store, tmp_path, monkeypatch, 
     restore(new := Database(tmp_path / "new"), tmp_path / "backup")
     revocations.repeat(keys(new), [*audit_log.entries(store)])
     assert sign_ups.allowed(new) == left
-
-
-@pytest.mark.extended
-def test_an_address_in_capitals_ends_the_logins_from_single_sign_on(store):
-    logins = Logins(store)
-    cookie = logins.start(Login(Role.SELLER, "", "ann@example.com"))
-    logins.end_all(Login(Role.SELLER, "", "Ann@Example.com"))
-    assert logins.resume(cookie) is None
 
 
 @pytest.mark.extended

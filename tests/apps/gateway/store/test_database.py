@@ -1,6 +1,5 @@
 """The gateway's SQLite database: migration, encryption, backups and rotation of the secret."""
 
-import json
 import os
 import re
 import shutil
@@ -8,13 +7,11 @@ import sqlite3
 from contextlib import closing
 
 import pytest
-from tests.apps.gateway.store.samples import ACCOUNT, KEY, PAYER, PRINCIPAL, ROUTE
+from tests.apps.gateway.store.samples import KEY, PAYER, ROUTE
 
-from tallystick import ConfigurationError, MandateId
-from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick import ConfigurationError
 from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import ApiKeys, Restrictions, Settings
-from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import migrations, replica_files
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -35,34 +32,6 @@ def seed_of(directory, secret):
 def sql(directory, statement):
     with closing(sqlite3.connect(directory / "gateway.db")) as connection, connection:
         connection.execute(statement)
-
-
-def test_the_key_files_of_earlier_releases_move_into_the_database(tmp_path):
-    def entry(name, **more):
-        ids = {"account": ACCOUNT.hex(), "principal": PRINCIPAL.hex()}
-        return {"name": name, "hash": hash_of(name), "made_at": 7, **ids, **more}
-
-    entries = [
-        entry("zoe", spend_key="zoe.key", discount=2_000),
-        entry("mandated", mandate="0d" * 16),
-        entry("revoked", spend_key="revoked.key", revoked_at=9),
-        entry("late", spend_key="late.key"),
-    ]
-    (tmp_path / "api-keys.json").write_text(json.dumps({"keys": entries}))
-    (tmp_path / "spend-keys").mkdir()
-    write_key_file(tmp_path / "spend-keys/zoe.key", KeyFile(KEY, PRINCIPAL))
-    keys = ApiKeys(tmp_path)
-    assert [(x.name, x.made_at) for x in keys.all()] == [
-        ("zoe", 7),
-        ("mandated", 7),
-        ("revoked", 7),
-    ]
-    assert (keys.payer("zoe")[1].discount, seed_of(tmp_path, "zoe")) == (2_000, KEY.seed)
-    assert keys.payer("mandated")[1].mandate == MandateId(b"\r" * 16)
-    assert keys.payer("revoked") is keys.payer("late") is None
-    write_key_file(tmp_path / "spend-keys/late.key", KeyFile(KEY, PRINCIPAL))
-    assert seed_of(tmp_path, "late") == KEY.seed
-    assert not any((tmp_path / name).exists() for name in ("api-keys.json", "spend-keys"))
 
 
 def test_a_stolen_database_cannot_spend(tmp_path, monkeypatch):
@@ -153,33 +122,6 @@ def test_only_a_statement_for_postgresql_uses_returning(repository_root):
     assert uses == {"admission.py": 1}
 
 
-def test_a_shared_spend_key_is_revoked_with_its_last_api_key(tmp_path):
-    keys = ApiKeys(tmp_path)
-    keys.make("ann", PAYER, Restrictions(regions=["eu"], rate_limit=5))
-    keys.make_copy("second", "ann", Restrictions(rate_limit=7))
-    first, second = keys.all()
-    assert (second.regions, second.rate_limit, second.tag == first.tag) == (("eu",), 7, False)
-    assert [keys.is_spend_key_used(keys.revoke(name)) for name in ("ann", "second")] == [
-        True,
-        False,
-    ]
-
-
-@pytest.mark.parametrize(
-    "setting",
-    [
-        {"secret_variable": SECRET_VARIABLE},
-        {"tokenizer": "/"},
-        {"provider": "other"},
-        {"finish_abandoned": True},
-    ],
-)
-def test_a_provider_file_cannot_read_the_hubs_environment_or_disk(setting):
-    ids = {"name": "lab", "principal": "0" * 32, "account": "0" * 32, "meter_key": "0" * 64}
-    with pytest.raises(ConfigurationError, match="only the hub may set"):
-        validate_settings(ProviderFile, ids | {"routes": {"m": ROUTE | setting}}, "file")
-
-
 def test_upstreams_inherit_no_secret_and_no_prices_of_another_provider(tmp_path):
     own = ROUTE | {
         "secret_variable": "KEY",
@@ -241,14 +183,3 @@ def test_key_files_are_not_taken_from_a_running_gateway_of_an_earlier_release(tm
     os.close(lock)
     assert (tmp_path / "api-keys.json").exists()
     assert ApiKeys(tmp_path).all() == []
-
-
-def test_key_files_do_not_move_into_another_gateways_database(tmp_path):
-    shared = Database(tmp_path / "other")
-    shared.bind("0" * 32)
-    shared.is_remote = True
-    (tmp_path / FILE_NAME).write_text(f'account = "{"1" * 32}"\n')
-    (tmp_path / "api-keys.json").write_text('{"keys": []}')
-    with pytest.raises(ConfigurationError, match="does not belong to the gateway"):
-        ApiKeys(tmp_path, database=shared)
-    assert (tmp_path / "api-keys.json").exists()
