@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.apps.bridge.conftest import Scene, get, metric
 from tests.apps.bridge.world import MONEY, Company, Party, until
+from tests.client.memory_ledger import also_in_memory
 
 from tallystick import (
     ConfigurationError,
@@ -33,14 +34,7 @@ from tallystick_bridge.metrics import Metrics, RouteMetrics
 from tallystick_bridge.payment_worker import PaymentWorker, _PaymentState
 from tallystick_bridge.status import read_status
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-
-
-@pytest.fixture(autouse=True)
-def _quick_retries(monkeypatch):
-    monkeypatch.setattr(limits, "RETRY_FIRST_S", 0.05)
-    monkeypatch.setattr(limits, "RETRY_MAX_S", 0.2)
-    monkeypatch.setattr(limits, "POSITION_EVERY_S", 0.1)
+pytestmark = pytest.mark.usefixtures("quick_retries")
 
 
 async def ended(scene: Scene, hold):
@@ -81,6 +75,7 @@ async def newest(side, party: Party):
     return (await side.client.history.page(party.account, signer=party.signer)).records[0]
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_a_read_key_cannot_poison_the_history_with_a_malformed_transfer(scene):
     north, hold = scene.north, await scene.send()
     sequence = await scene.pay_by_hand(hold)
@@ -97,6 +92,8 @@ async def test_a_read_key_cannot_poison_the_history_with_a_malformed_transfer(sc
         assert (await ended(scene, hold)).delivered == sequence
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_one_node_cannot_forge_a_hold_for_another_account(scene, monkeypatch):
     south, other = scene.south, scene.company.spares[0]
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
@@ -121,6 +118,8 @@ async def test_one_node_cannot_forge_a_hold_for_another_account(scene, monkeypat
     assert await scene.north.balance(scene.payee) == 7
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_invalid_responses_from_one_node_do_not_stop_a_route(scene, monkeypatch):
     first = await scene.send()
     entry = await newest(scene.south, scene.payer)
@@ -138,6 +137,7 @@ async def test_invalid_responses_from_one_node_do_not_stop_a_route(scene, monkey
         await ended(scene, await scene.send())
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_a_hold_that_appears_between_two_reads_keeps_its_destination(scene, monkeypatch):
     hold, honest, early = await scene.send(), Confirmed.rows, [True]
 
@@ -152,6 +152,8 @@ async def test_a_hold_that_appears_between_two_reads_keeps_its_destination(scene
         assert await ended(scene, hold) is not ReturnReason.NO_ROUTE
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_payment_and_return_marker_count_after_references_are_pruned(scene, monkeypatch):
     monkeypatch.setattr(limits, "REMEMBERED_S", 0)
     paid, marked = await scene.send(), await scene.send()
@@ -163,6 +165,8 @@ async def test_payment_and_return_marker_count_after_references_are_pruned(scene
     assert await refusals(scene.north, scene.pool, Kind.TRANSFER) == 0  # it did not even try
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_old_waiting_hold_does_not_reread_history(scene, monkeypatch):
     monkeypatch.setattr(limits, "REMEMBERED_S", 0)
     of, spans, honest = LimitOf.account(scene.pool.account), [], History.__call__
@@ -180,6 +184,7 @@ async def test_old_waiting_hold_does_not_reread_history(scene, monkeypatch):
     assert [since for since, _ in spans[1:3]] == [end for _, end in spans[:2]]
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_in_doubt_payment_is_not_blocked_by_one_over_max_in_flight(scene):
     (status,) = await read_status(scene.company.settings(max_amount="7 CNY", max_in_flight="7 CNY"))
     carrier = PaymentWorker(status.route, RouteMetrics(Metrics(), "route"))
@@ -189,6 +194,8 @@ async def test_in_doubt_payment_is_not_blocked_by_one_over_max_in_flight(scene):
     assert carrier._within_in_flight_limit([older, in_doubt]) == [in_doubt]
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_undeliverable_refunds_cost_one_attempt_per_payment(scene, monkeypatch):
     monkeypatch.setattr(limits, "RETRY_FIRST_S", 60)
     monkeypatch.setattr(limits, "RETRY_MAX_S", 60)
@@ -211,6 +218,7 @@ async def test_undeliverable_refunds_cost_one_attempt_per_payment(scene, monkeyp
     assert len(sent) == 2
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_a_dispute_and_a_refund_together_return_no_more_than_the_payees_share(scene):
     south, north = scene.south.client, scene.north.client
     async with scene.agent() as agent:
@@ -222,6 +230,7 @@ async def test_a_dispute_and_a_refund_together_return_no_more_than_the_payees_sh
     assert await scene.south.balance(scene.payer) == MONEY - 105 + 52
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_relayer_keeps_unrelated_refunds_without_blocking_others(scene):
     north, pool, payee = scene.north.client, scene.pool, scene.payee
     async with scene.agent() as agent:
@@ -239,6 +248,8 @@ async def test_relayer_keeps_unrelated_refunds_without_blocking_others(scene):
     assert await scene.south.balance(scene.payer) == MONEY - 105 + 15
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_a_competitor_cannot_use_up_the_reference_of_a_hold(scene):
     hold, rival = await scene.send(), await Company.open(scene.south, scene.north)
     await replace(scene, company=rival).pay_by_hand(hold, 1, scene.company.spares[1])
@@ -246,6 +257,8 @@ async def test_a_competitor_cannot_use_up_the_reference_of_a_hold(scene):
         assert (await ended(scene, hold)).amount == 105
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_relayer_returns_404_for_unrelated_records(scene):
     async with scene.agent() as agent:
         hold = await scene.send()
@@ -255,6 +268,8 @@ async def test_relayer_returns_404_for_unrelated_records(scene):
         assert {(await get(f"{url}/{each}/{hold.hex()}"))[0] for each in others} == {404}
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_idle_connections_do_not_exhaust_file_descriptors(scene, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 4)
     async with scene.agent() as agent, AsyncExitStack() as stack:
@@ -269,6 +284,8 @@ async def test_idle_connections_do_not_exhaust_file_descriptors(scene, monkeypat
             assert [await each.read() for each in readers[:4]] == [b""] * 4
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_a_deferred_unit_needs_a_spare_account_that_is_a_member(scene):
     north, bank, symbol = scene.north, scene.north.bank, f"X{os.urandom(3).hex().upper()}"
     made = await north.client.units.create(symbol, 2, bank.principal, settlement_unit=north.unit)
@@ -294,6 +311,8 @@ async def test_a_deferred_unit_needs_a_spare_account_that_is_a_member(scene):
         assert await ended(scene, outsider) is ReturnReason.PAYEE_REFUSES
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_return_markers_count_against_the_paying_accounts_limit(scene):
     of = LimitOf.account(scene.pool.account)
     await scene.north.client.limits.set(of, scene.north.unit, 700, signer=scene.pool.signer)
@@ -303,6 +322,7 @@ async def test_return_markers_count_against_the_paying_accounts_limit(scene):
     assert status.position.room == 699
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_payee_cannot_hide_payment_by_reusing_its_reference(scene):
     hold, payee = await scene.send(), scene.payee
     sequence = await scene.pay_by_hand(hold)
@@ -318,6 +338,7 @@ async def test_payee_cannot_hide_payment_by_reusing_its_reference(scene):
         assert (await ended(scene, hold)).delivered == sequence
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_relayer_does_not_pay_if_the_idempotency_window_is_too_short(scene, monkeypatch):
     monkeypatch.setattr(limits, "MIN_REFERENCE_WINDOW_S", 401 * 86_400)
     paid, unpaid = await scene.send(), await scene.send()

@@ -3,10 +3,12 @@
 import asyncio
 import os
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 from tests.apps.bridge.conftest import Scene, get, metric
 from tests.apps.bridge.world import MONEY, until
+from tests.client.memory_ledger import also_in_memory
 from tests.stalls import with_short_life
 
 from tallystick import (
@@ -24,27 +26,21 @@ from tallystick import (
 )
 from tallystick.cross_ledger.route_offers import read_offers
 from tallystick_bridge import Relayer, Settings, limits
+from tallystick_bridge.http_server import _RequestHandlers
 from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.status import read_status
 
-pytestmark = pytest.mark.cluster
-
-
-@pytest.fixture(autouse=True)
-def _quick_retries(monkeypatch):
-    monkeypatch.setattr(limits, "RETRY_FIRST_S", 0.05)
-    monkeypatch.setattr(limits, "RETRY_MAX_S", 0.2)
-    monkeypatch.setattr(limits, "POSITION_EVERY_S", 0.1)
-    monkeypatch.setattr(limits, "POSITION_AGE_S", 0)
+pytestmark = pytest.mark.usefixtures("quick_retries")
 
 
 async def offers(scene: Scene, agent: Relayer):
     await agent.ready()
-    status, text = await get(f"{agent.url}/offers/{scene.south.client.ledger_id.hex()}")
-    assert status == 200
-    return read_offers(text, scene.inbox.signer.public_key)
+    request = Mock(match_info={"ledger": scene.south.client.ledger_id.hex()})
+    response = await _RequestHandlers(agent._routes).offers(request)
+    return read_offers(response.text, scene.inbox.signer.public_key)
 
 
+@pytest.mark.cluster
 @pytest.mark.thorough
 async def test_a_slow_ledger_has_offers_while_the_last_poll_is_recent(scene, monkeypatch):
     async with scene.agent() as agent:
@@ -67,6 +63,8 @@ async def test_a_slow_ledger_has_offers_while_the_last_poll_is_recent(scene, mon
         assert await offers(scene, agent) == []
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_the_payee_is_paid_and_the_hold_captured(scene):
     before = await scene.send(700)
     async with scene.agent(fee_percent="1") as agent:
@@ -81,11 +79,12 @@ async def test_the_payee_is_paid_and_the_hold_captured(scene):
         assert status == 200
         SignedReceipt.parse(text).verify(scene.north.client.genesis)
         assert (await get(f"{url}/{before.hex()}"))[0] == 404
-        assert await metric(agent, "payments_total", 'outcome="paid"') == 1
+        assert 'outcome="paid",route="south-north"} 1.0' in (await get(agent.metrics_url))[1]
     assert await scene.north.balance(scene.payee) == 1_400
     assert await scene.south.balance(scene.payer) == MONEY - 207
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_relayer_works_with_least_privilege_keys(scene):
     lines = scene.company.lines()
     lines["ledgers"]["south"]["key"] = await scene.south.key(scene.inbox.signer, Scope.METER)
@@ -97,6 +96,7 @@ async def test_relayer_works_with_least_privilege_keys(scene):
         assert (await scene.ended(await scene.send())).amount == 105
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_unpayable_hold_is_released_with_a_reason_and_never_paid_later(scene):
     north, signer = scene.north, scene.payee.signer
     frozen, closed = await north.account(signer), await north.account(signer)
@@ -134,6 +134,7 @@ async def test_unpayable_hold_is_released_with_a_reason_and_never_paid_later(sce
     assert await north.balance(scene.pool, scene.company.spares[1]) == len(expected)
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_only_allowed_payers_and_payees_are_served(scene):
     stranger = await scene.south.party("stranger")
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
@@ -146,6 +147,7 @@ async def test_only_allowed_payers_and_payees_are_served(scene):
         assert (await scene.ended(await scene.send())).amount == 105
 
 
+@also_in_memory(pytest.mark.thorough)
 @pytest.mark.parametrize(
     "terms", [{"open": False}, {"rate_until": datetime(2001, 1, 1, tzinfo=UTC)}]
 )
@@ -159,6 +161,7 @@ async def test_closed_route_captures_paid_holds_and_releases_the_rest(scene, ter
     assert await scene.north.balance(scene.payee) == 700
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_restarted_relayer_resumes_unfinished_payments(scene):
     paid, marked, framed = [await scene.send() for _ in range(3)]
     sequence = await scene.pay_by_hand(paid)
@@ -182,6 +185,8 @@ async def test_restarted_relayer_resumes_unfinished_payments(scene):
     assert await scene.north.balance(scene.payee) == 1_400
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_reference_used_by_another_transfer_needs_manual_resolution(scene, monkeypatch):
     hold = await scene.send()
     await scene.pay_by_hand(hold, 699)
@@ -193,6 +198,8 @@ async def test_reference_used_by_another_transfer_needs_manual_resolution(scene,
     assert [item.needs_person for item in status.items] == [True]
 
 
+@pytest.mark.cluster
+@pytest.mark.thorough
 async def test_relayers_with_different_terms_never_pay_and_release_the_same_hold(scene):
     async with scene.agent() as cheap, scene.agent(fee="0.06 USD") as expensive:
         await cheap.ready()
@@ -204,6 +211,7 @@ async def test_relayers_with_different_terms_never_pay_and_release_the_same_hold
     assert await scene.south.balance(scene.payer) == MONEY - 105 * paid
 
 
+@also_in_memory(pytest.mark.thorough)
 @pytest.mark.parametrize("trouble", ["empty", "limit", "suspended", "frozen"])
 async def test_problem_with_the_relayers_account_releases_no_holds(scene, trouble):
     north, pool = scene.north.client, scene.pool
@@ -239,6 +247,7 @@ async def test_problem_with_the_relayers_account_releases_no_holds(scene, troubl
     assert await scene.north.balance(scene.payee) == 700
 
 
+@pytest.mark.cluster
 @pytest.mark.thorough
 async def test_payment_is_returned_after_waiting_too_long(scene):
     of = LimitOf.account(scene.pool.account)
@@ -250,6 +259,7 @@ async def test_payment_is_returned_after_waiting_too_long(scene):
     assert await scene.north.balance(scene.payee) == 0
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_a_suspension_on_the_payers_ledger_stops_the_route_at_once(scene):
     paid, unpaid = await scene.send(), await scene.send()
     await scene.pay_by_hand(paid)
@@ -263,6 +273,7 @@ async def test_a_suspension_on_the_payers_ledger_stops_the_route_at_once(scene):
     assert await scene.north.balance(scene.payee) == 700
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_uncaptured_payments_stay_within_max_in_flight(scene):
     holds = [await scene.send() for _ in range(5)]
     async with scene.agent(max_amount="7 CNY", max_in_flight="14 CNY"):
@@ -280,6 +291,7 @@ async def test_uncaptured_payments_stay_within_max_in_flight(scene):
     assert max(sum(changes[:end]) for end in range(11)) == 2
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_return_markers_for_dust_holds_are_rate_limited(scene, monkeypatch):
     monkeypatch.setattr(limits, "MARKS_AT_ONCE", 3)
     monkeypatch.setattr(limits, "MARKS_PER_S", 0)
@@ -292,7 +304,7 @@ async def test_return_markers_for_dust_holds_are_rate_limited(scene, monkeypatch
     assert await scene.north.balance(scene.pool, scene.company.spares[1]) == 3
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_stalled_relayers_late_transfer_is_rejected(scene):
     ledger = Ledger(scene.company.settings(), "north")
     async with ledger.client:
@@ -302,7 +314,7 @@ async def test_stalled_relayers_late_transfer_is_rejected(scene):
     assert await scene.north.balance(scene.payee) == 0
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     lost, _ = [await with_short_life(lambda x: scene.send(life_s=x)) for _ in range(2)]
     await scene.pay_by_hand(lost)
@@ -320,6 +332,7 @@ async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     assert await until(items) == [(lost.hex(), "7.00 CNY")]
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_refunds_reach_the_payer_once_and_proportionally(scene):
     north = scene.north.client
 

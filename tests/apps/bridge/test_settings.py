@@ -2,13 +2,12 @@
 
 import pytest
 from tests.apps.bridge.conftest import get
+from tests.client.memory_ledger import also_in_memory
 
 from tallystick import ConfigurationError, Scope
 from tallystick.texts.settings_files import validate_settings
 from tallystick_bridge import Relayer, Settings
 from tallystick_bridge.settings import RouteSettings
-
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def refusal(scene, lines) -> str:
@@ -29,6 +28,7 @@ def test_old_names_of_amount_settings_still_work():
         validate_settings(RouteSettings, accounts | new | {"most": "8 CNY"}, "bridge.toml")
 
 
+@also_in_memory(pytest.mark.extended)
 async def test_invalid_route_setting_is_named_in_the_error(scene):
     pool, payee = scene.pool.account.hex(), scene.payee.account.hex()
     for terms, words in [
@@ -59,6 +59,7 @@ async def test_invalid_route_setting_is_named_in_the_error(scene):
         assert words in said
 
 
+@also_in_memory(pytest.mark.extended)
 async def test_shared_accounts_and_weak_keys_are_refused(scene):
     lines = scene.company.lines()
     lines["routes"]["again"] = lines["routes"]["south-north"]
@@ -72,6 +73,8 @@ async def test_shared_accounts_and_weak_keys_are_refused(scene):
     assert "refer to the same ledger" in await refusal(scene, lines)
 
 
+@pytest.mark.cluster
+@pytest.mark.extended
 async def test_unknown_path_returns_404_and_busy_port_prevents_startup(scene):
     north = scene.north.client.ledger_id.hex()
     async with scene.agent() as agent:

@@ -36,6 +36,7 @@ from tallystick_cluster.layout import ClusterLayout
 
 MONEY = 10**10  # per account, in hundredths
 HOLD_S = 4 * 86_400 + 600  # the default margin plus ten minutes
+POLL_S, PATIENCE_S = 0.02, 60
 _NUMBERS = count(1)
 
 
@@ -181,11 +182,11 @@ class Company:
         return Settings.load(self.write(self.lines(**terms) | {"metrics": "127.0.0.1:0"}))
 
 
-async def until(ask: Callable[[], Awaitable[Any]], within_s: float = 60) -> Any:
+async def until(ask: Callable[[], Awaitable[Any]], within_s: float = 0) -> Any:
     """Polls until the result is truthy, and returns it."""
-    async with asyncio.timeout(within_s):
+    async with asyncio.timeout(within_s or PATIENCE_S):
         while not (answer := await ask()):  # noqa: ASYNC110 - another process does it
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
     return answer
 
 

@@ -18,8 +18,6 @@ from tallystick.profile import write_profile
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick_ledger.governance.members_file import MembersFile
 
-pytestmark = pytest.mark.thorough
-
 __all__ = ["story"]
 OFFER = RouteOffer(
     b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5

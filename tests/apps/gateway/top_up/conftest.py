@@ -1,4 +1,4 @@
-"""A real node that forgets idempotency keys after one second, and a gateway with a float."""
+"""A ledger that forgets idempotency keys after one second, and a gateway with a float."""
 
 import asyncio
 import shutil
@@ -11,9 +11,11 @@ from tempfile import mkdtemp
 import pytest
 import pytest_asyncio
 from tests.apps.gateway import postgresql, processes
+from tests.apps.gateway.prepared_database import copy_empty_database
 from tests.apps.gateway.processes import SHOP, whose
 from tests.apps.gateway.replica_processes import SECRET
 from tests.campaign.operator_actions import run
+from tests.client.memory_ledger import MemoryLedger, memory_ledgers
 
 from tallystick import AccountId, AsyncClient, Client, ReferenceUsed, Scope, Signer, SigningKey
 from tallystick.environment import MACHINE
@@ -53,6 +55,27 @@ def server() -> Iterator[postgresql.PostgreSQL]:
 
 
 @pytest.fixture
+def in_memory() -> bool:
+    """`also_in_memory` and `only_in_memory` override it."""
+    return False
+
+
+@pytest_asyncio.fixture
+async def memory(in_memory, tmp_path) -> AsyncIterator[MemoryLedger | None]:
+    if not in_memory:
+        yield None
+        return
+    with memory_ledgers(tmp_path / "ledger", reference_window_ns=10**9) as (ledger,):
+        await asyncio.to_thread(processes.add_parties, tmp_path / "ledger")
+        yield ledger
+
+
+@pytest.fixture
+def profile(memory, tmp_path, request) -> Path:
+    return tmp_path / "ledger" if memory else request.getfixturevalue("home")
+
+
+@pytest.fixture
 def kind() -> str:
     """The kind of database. `on_both` overrides it."""
     return "sqlite"
@@ -69,6 +92,7 @@ def database(kind, tmp_path, request, monkeypatch) -> Iterator[Database]:
     (tmp_path / "gateway").mkdir()
     if kind == "postgresql":
         monkeypatch.setenv(URL_VARIABLE, request.getfixturevalue("server").create_database())
+    copy_empty_database(tmp_path / "gateway")
     with closing(Database(tmp_path / "gateway")) as opened:
         yield opened
 
@@ -83,6 +107,7 @@ class Shop:
     settings: Settings
     database: Database
     gateway_client: AsyncClient
+    memory: MemoryLedger | None
 
     @property
     def top_ups(self) -> TopUps:
@@ -102,6 +127,10 @@ class Shop:
     @asynccontextmanager
     async def losing_records(self) -> AsyncIterator[None]:
         """Backs up the ledger before the block, and restores that backup after it."""
+        if self.memory:
+            with self.memory.losing_records():
+                yield
+            return
         home, folder = self.settings.profile, Path(mkdtemp(dir=self.settings.directory.parent))
         backup, key = folder / "ledger-backup", SigningKey(MACHINE.random_bytes(32))
 
@@ -128,6 +157,11 @@ class Shop:
         yield
         await asyncio.to_thread(restore)
 
+    def with_empty_database(self) -> "Shop":
+        directory = Path(mkdtemp(dir=self.settings.directory.parent))
+        copy_empty_database(directory)
+        return replace(self, database=Database(directory, now_ns=self.database.now_ns))
+
     async def account(self) -> AccountId:
         return (await self.client.accounts.open("USD", signer=self.issuer)).id
 
@@ -144,7 +178,7 @@ class Shop:
         options = {"idempotency_key": account.hex(), "signer": self.issuer}
         await self.client.units.issue("USD", account, 1, **options)
         while True:
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(2 if self.memory else 0.2)
             try:
                 await self.client.units.issue("USD", account, 1, **options)
             except ReferenceUsed:
@@ -158,17 +192,18 @@ class Shop:
 
 
 @pytest_asyncio.fixture
-async def shop(home: Path, database: Database) -> AsyncIterator[Shop]:
-    directory, issuer = database.directory, Signer(SHOP, whose(home, "shop"))
+async def shop(profile: Path, database: Database, memory) -> AsyncIterator[Shop]:
+    database.now_ns = MACHINE.now_ns
+    directory, issuer = database.directory, Signer(SHOP, whose(profile, "shop"))
     key = SigningKey(MACHINE.random_bytes(32))
     write_key_file(directory / "meter.key", KeyFile(SHOP, issuer.principal))
 
     def create() -> tuple[Signer, Settings]:
-        with Client.from_profile(home) as client:
+        with Client.from_profile(profile) as client:
             owner = Signer(key, client.principals.register(key).id)
             return owner, Settings(
                 directory=directory,
-                profile=home,
+                profile=profile,
                 unit="USD",
                 account=client.accounts.open("USD", signer=issuer).id.hex(),
                 listen="127.0.0.1:0",
@@ -177,10 +212,11 @@ async def shop(home: Path, database: Database) -> AsyncIterator[Shop]:
             )
 
     async with (
-        AsyncClient.from_profile(home) as client,
-        AsyncClient.from_profile(home, key=directory / "meter.key") as gateway_client,
+        AsyncClient.from_profile(profile) as client,
+        AsyncClient.from_profile(profile, key=directory / "meter.key") as gateway_client,
     ):
-        made = Shop(client, issuer, *await asyncio.to_thread(create), database, gateway_client)
+        owner, settings = await asyncio.to_thread(create)
+        made = Shop(client, issuer, owner, settings, database, gateway_client, memory)
         made.configure()
         await made.fill(FLOAT)
         yield made

@@ -14,6 +14,7 @@ from tests.apps.gateway.replica_processes import until
 from tests.apps.gateway.top_up.conftest import DAILY, FLOAT, USD, Shop, on_both
 from tests.apps.gateway.top_up.killed import STEPS
 from tests.apps.gateway.top_up.mishaps import interrupt, replace_float
+from tests.client.memory_ledger import also_in_memory
 
 from tallystick import AsyncClient, InvalidArgument, LimitOf, Stored, TallystickError
 from tallystick.profile import load_signer
@@ -36,13 +37,13 @@ from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.schema import CREDITS, FLOAT_TRANSFERS, METADATA
 from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, service
 
-pytestmark = pytest.mark.cluster
 
-
+@also_in_memory(pytest.mark.thorough)
 @on_both
 async def test_concurrent_and_late_repeats_credit_once(shop: Shop):
     ann, bob = await shop.account(), await shop.account()
-    made = await asyncio.gather(*(shop.top_ups.credit("bank", "1", ann, USD) for _ in range(20)))
+    requests = (shop.top_ups.credit("bank", "1", ann, USD) for _ in range(3 if shop.memory else 20))
+    made = await asyncio.gather(*requests)
     assert sum(x.is_new for x in made) == len({x.sequence for x in made}) == 1
     await shop.forget_keys()
     again = await shop.top_ups.credit("bank", "1", ann, USD)
@@ -57,6 +58,7 @@ async def test_concurrent_and_late_repeats_credit_once(shop: Shop):
     assert await shop.top_ups.credits(ann, limit=5) == [again]
 
 
+@pytest.mark.cluster
 @pytest.mark.extended
 async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repository_root):
     accounts = {step: await shop.account() for step in STEPS}
@@ -77,7 +79,7 @@ async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repo
     assert [await shop.balance(x) for x in accounts.values()] == [7, 7, 7]
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 @pytest.mark.parametrize("step", ["before storing", "before sending"])
 async def test_process_stalled_past_the_idempotency_window_credits_once(shop: Shop, step):
     ann, stalled, resume = await shop.account(), asyncio.Event(), asyncio.Event()
@@ -109,6 +111,7 @@ async def test_process_stalled_past_the_idempotency_window_credits_once(shop: Sh
     assert await shop.balance(ann) == USD
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_an_empty_float_or_its_limit_leaves_payments_pending(shop: Shop):
     ann, top_ups = await shop.account(), shop.top_ups
     with pytest.raises(FloatExhausted, match="too little money"):
@@ -129,6 +132,7 @@ async def test_an_empty_float_or_its_limit_leaves_payments_pending(shop: Shop):
     assert await shop.balance(ann) == 151 * USD
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_an_unreachable_ledger_leaves_a_payment_pending(shop: Shop, monkeypatch):
     ann = await shop.account()
     with monkeypatch.context() as patched:
@@ -140,7 +144,7 @@ async def test_an_unreachable_ledger_leaves_a_payment_pending(shop: Shop, monkey
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (1, USD)
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 @on_both
 async def test_a_payment_to_a_bad_account_fails_and_can_be_assigned_again(shop: Shop):
     ann, closed, top_ups = await shop.account(), await shop.account(), shop.top_ups
@@ -166,6 +170,7 @@ async def test_a_payment_to_a_bad_account_fails_and_can_be_assigned_again(shop: 
     assert await top_ups.credits(limit=5, only_open=True) == []
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_bad_input_records_nothing(shop: Shop):
     good = {"source": "bank", "payment_id": "1", "account": await shop.account(), "amount": 1}
     for name, values in {
@@ -178,16 +183,26 @@ async def test_bad_input_records_nothing(shop: Shop):
         for value in values:
             with pytest.raises(InvalidArgument, match=f"Invalid {name.replace('_', ' ')}"):
                 await shop.top_ups.credit(**good | {name: value})
-    for count, expires_at in ((0, 0), (10_001, 0), (1, 5), (1, 2**63)):
+    for name, value in (
+        *(("count", 0), ("count", 10_001), ("expires_at", 5), ("expires_at", 2**63)),
+        *(("amount", 0), ("note", "\0"), ("batch_id", " ")),
+    ):
         with pytest.raises(InvalidArgument):
-            await shop.top_ups.create_codes(1, count, expires_at=expires_at)
+            await shop.top_ups.create_codes(**{"amount": 1, "count": 1, name: value})
+    top_ups = shop.top_ups
+    for work in (top_ups.cancel("\0", "1"), top_ups.cancel("a", "\0"), top_ups.revoke_batch("\0")):
+        with pytest.raises(InvalidArgument):
+            await work
+    with pytest.raises(InvalidArgument):
+        service.require_outside_source("code")
     assert await shop.top_ups.credits(limit=1) == await shop.top_ups.batches(1) == []
 
 
+@also_in_memory(pytest.mark.thorough)
 @on_both
 async def test_code_is_redeemed_once_in_any_input_format(shop: Shop, monkeypatch):
     top_ups, accounts = shop.top_ups, [await shop.account() for _ in range(6)]
-    options = {"expires_at": int(time.time()) + 3_600, "batch_id": "shop", "note": "Taobao"}
+    options = {"expires_at": shop.database.now_s() + 3_600, "batch_id": "shop", "note": "Taobao"}
     code, unused = await top_ups.create_codes(USD, 2, **options)
     with pytest.raises(NameTaken):
         await top_ups.create_codes(USD, 2, **options)
@@ -219,6 +234,7 @@ async def test_code_is_redeemed_once_in_any_input_format(shop: Shop, monkeypatch
     assert sum([await shop.balance(x) for x in accounts]) == USD
 
 
+@pytest.mark.cluster
 @pytest.mark.extended
 async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeypatch):
     monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 2)
@@ -242,7 +258,7 @@ async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeyp
     assert (await shop.balance(ann), await shop.balance(bob)) == (3 * USD, USD)
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, monkeypatch):
     ann, top_ups = await shop.account(), shop.top_ups
     for step, error in (("transferred", CreditConflict), ("signed", CreditPending)):
@@ -264,6 +280,8 @@ async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, 
     assert (await top_ups.float_status()).pending_count == 3
     top_ups._codes.revoke("b")  # as if it were killed before it cancelled anything
     await shop.fill(10 * FLOAT)
+    with pytest.raises(CodeExpired):
+        await top_ups.redeem(codes[1], ann)
     assert await top_ups.retry_pending() == 2
     for amount in (FLOAT, USD):
         with pytest.raises(CreditCancelled):
@@ -273,7 +291,7 @@ async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, 
     assert await shop.balance(ann) == FLOAT + 2 * USD
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 async def test_a_frozen_float_is_not_blamed_on_the_customer(shop: Shop, monkeypatch):
     ann, top_ups, submit = await shop.account(), shop.top_ups, AsyncClient.submit
     own = shop.settings.top_up.account
@@ -293,7 +311,7 @@ async def test_a_frozen_float_is_not_blamed_on_the_customer(shop: Shop, monkeypa
     assert (await top_ups.retry_pending(), await shop.balance(ann)) == (1, USD)
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 async def test_a_new_key_or_float_credits_nothing_twice(shop: Shop, monkeypatch):
     ann, stolen = await shop.account(), load_signer(shop.settings.directory / "float.key", None)
     await shop.top_ups.credit("bank", "1", ann, USD)
@@ -312,7 +330,7 @@ async def test_a_new_key_or_float_credits_nothing_twice(shop: Shop, monkeypatch)
     assert (await top_ups.verify(), await shop.balance(ann)) == (0, 3 * USD)
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 @on_both
 async def test_verify_repays_only_credits_lost_in_a_restore(shop: Shop, monkeypatch):
     monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 1)

@@ -9,6 +9,7 @@ import pytest
 from tests.apps.gateway.replica_processes import until
 from tests.apps.gateway.top_up.conftest import FLOAT, USD, Shop, on_both
 from tests.campaign.operator_actions import run
+from tests.client.memory_ledger import also_in_memory
 
 from tallystick import AsyncClient, LimitOf, ProtocolError, Stored, Transfer, reference_number
 from tallystick.profile import load_signer
@@ -21,8 +22,6 @@ from tallystick_gateway.store.payments import Payments, backlog
 from tallystick_gateway.store.schema import CREDITS, WITHDRAWALS
 from tallystick_gateway.top_up import debits as debit_service
 from tallystick_gateway.top_up.debits import Debits
-
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def logged(shop: Shop, action: str = "customer.debited") -> list[tuple[str, int]]:
@@ -52,16 +51,19 @@ async def legacy_debit(shop: Shop, team, debit_id: str, amount: int, age_s=0, *,
         shop.database.put(change, WITHDRAWALS, [row], envelope=b"" if is_sent else envelope)
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 @on_both
 async def test_concurrent_requests_take_the_money_once(shop: Shop):
     team = await shop.team("acme", 100)
-    requests = (shop.customers.withdraw(team, RETURN, "all") for _ in range(8))
+    requests = (
+        shop.customers.withdraw(team, RETURN, "all") for _ in range(2 if shop.memory else 8)
+    )
     assert {x.amount for x in await asyncio.gather(*requests)} == {100}
     assert logged(shop) == [("acme", 100)]
     assert len(shop.database.rows(CREDITS)) == 1  # which an older replica would pay
 
 
+@pytest.mark.cluster
 @pytest.mark.extended
 @pytest.mark.parametrize("has_float", [True, False])
 async def test_a_gateway_completes_interrupted_debits(shop: Shop, monkeypatch, has_float):
@@ -87,6 +89,7 @@ async def test_a_gateway_completes_interrupted_debits(shop: Shop, monkeypatch, h
     assert await available(shop, sent, unsent, old) == [70, 80, 100]
 
 
+@pytest.mark.cluster
 @pytest.mark.extended
 @pytest.mark.parametrize("case", ["old nodes", "long ago"])
 async def test_a_restored_database_reports_what_was_moved(shop: Shop, tmp_path, monkeypatch, case):
@@ -114,7 +117,7 @@ async def test_a_restored_database_reports_what_was_moved(shop: Shop, tmp_path, 
         assert await available(shop, team) == [500]
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 @on_both
 async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     top_ups, withdraw = shop.top_ups, shop.customers.withdraw
@@ -158,11 +161,14 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     await top_ups.credit("bank", "5", short.id, 100)
     again = await withdraw(short, RETURN, "1", 40)
     assert (again.amount, again.shortfall, await available(shop, short)) == (10, 30, [100])
-    listed = await asyncio.to_thread(run, "top-up", "list", "--dir", shop.settings.directory)
-    assert [top_ups.read_amount(x["shortfall"]) for x in listed["unsettled_debits"]] == [30, 9, 3]
+    unsettled = await top_ups.debits.unsettled()
+    assert [top_ups.read_amount(x["shortfall"]) for x in unsettled] == [30, 9, 3]
+    if not shop.memory:
+        listed = await asyncio.to_thread(run, "top-up", "list", "--dir", shop.settings.directory)
+        assert listed["unsettled_debits"] == unsettled
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 async def test_a_lost_partial_chargeback_takes_no_more_than_it_did(shop: Shop):
     team = await shop.team("acme", 5)
     async with shop.losing_records():
@@ -172,6 +178,7 @@ async def test_a_lost_partial_chargeback_takes_no_more_than_it_did(shop: Shop):
     assert await available(shop, team) == [30]
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_a_lost_credit_reveals_its_debit_without_a_new_epoch(shop: Shop):
     team, payments = await shop.team("acme", 1), Payments(shop.database)
     await shop.customers.withdraw(team, RETURN, "kept")
@@ -183,7 +190,7 @@ async def test_a_lost_credit_reveals_its_debit_without_a_new_epoch(shop: Shop):
     assert (await shop.top_ups.retry_pending(), await available(shop, team)) == (1, [0])
 
 
-@pytest.mark.extended
+@also_in_memory(pytest.mark.extended)
 async def test_a_lost_debit_waits_for_its_credit_and_delays_later_debits(shop: Shop):
     team, old = await shop.team("acme", 1), await shop.team("old", 50)
     withdraw = shop.customers.withdraw

@@ -3,20 +3,18 @@
 import asyncio
 import re
 import shlex
-from contextlib import closing, suppress
-from dataclasses import replace
+from contextlib import suppress
 
 import pytest
 from tests.apps.gateway.top_up.conftest import FLOAT, USD, Shop, on_both
 from tests.campaign.operator_actions import run
+from tests.client.memory_ledger import also_in_memory
 
 from tallystick_gateway.errors import CreditCancelled, CreditHeld, FloatExhausted
-from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import backlog
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
-
+@also_in_memory(pytest.mark.extended)
 @on_both
 async def test_concurrent_and_repeated_requests_of_other_sources_are_held(shop: Shop):
     ann, bob, top_ups = await shop.account(), await shop.account(), shop.top_ups
@@ -33,6 +31,7 @@ async def test_concurrent_and_repeated_requests_of_other_sources_are_held(shop: 
     assert (await shop.balance(ann), await shop.balance(bob)) == (USD + 5, USD)
 
 
+@also_in_memory(pytest.mark.extended)
 async def test_a_refund_of_a_held_payment_concerns_the_first_one(shop: Shop):
     ann, top_ups = await shop.account(), shop.top_ups
     for amount, status in ((USD, "credited"), (FLOAT, "cancelled")):
@@ -44,6 +43,8 @@ async def test_a_refund_of_a_held_payment_concerns_the_first_one(shop: Shop):
         assert [x.status for x in refunded] == ["cancelled", status]
 
 
+@pytest.mark.cluster
+@pytest.mark.extended
 async def test_the_advice_works_literally(shop: Shop, monkeypatch):
     ann, top_ups, payment_id = await shop.account(), shop.top_ups, "-Ann's 1"
     monkeypatch.chdir(shop.settings.directory.parent)
@@ -58,13 +59,14 @@ async def test_the_advice_works_literally(shop: Shop, monkeypatch):
         await top_ups.credit("alipay", payment_id, ann, USD)
 
 
-async def test_a_duplicate_is_held_although_the_database_has_lost_the_first(shop: Shop, tmp_path):
+@also_in_memory(pytest.mark.extended)
+async def test_a_duplicate_is_held_although_the_database_has_lost_the_first(shop: Shop):
     ann = await shop.account()
     paid = await shop.top_ups.credit("console", "cs_1", ann, USD)
-    with closing(Database(tmp_path / "empty")) as database:
-        top_ups = replace(shop, database=database).top_ups
-        for _ in range(2):
-            with pytest.raises(CreditHeld):
-                await top_ups.credit("stripe", "cs_1", ann, USD, is_automatic=True)
-        assert (await top_ups.credit("console", "cs_1", ann, USD)).sequence == paid.sequence
-    assert await shop.balance(ann) == USD
+    top_ups = shop.with_empty_database().top_ups
+    for _ in range(2):
+        with pytest.raises(CreditHeld):
+            await top_ups.credit("stripe", "cs_1", ann, USD, is_automatic=True)
+    await top_ups.credit("bank", "cs_1", ann, 5)
+    assert (await top_ups.credit("console", "cs_1", ann, USD)).sequence == paid.sequence
+    assert await shop.balance(ann) == USD + 5

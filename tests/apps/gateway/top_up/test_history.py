@@ -9,6 +9,7 @@ import pytest
 from tests.apps.gateway.replica_processes import until
 from tests.apps.gateway.top_up.conftest import USD, Shop
 from tests.apps.gateway.top_up.mishaps import interrupt, replace_float
+from tests.client.memory_ledger import also_in_memory
 
 from tallystick.resources.history import History
 from tallystick_gateway import Gateway
@@ -18,8 +19,6 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up import TopUps, float_account, service
 from tallystick_gateway.top_up.float_account import FloatHistory
-
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def flood(shop: Shop, account: bytes, count: int) -> None:
@@ -45,6 +44,8 @@ class Pages:
         monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 10)
 
 
+@pytest.mark.cluster
+@pytest.mark.extended
 async def test_incoming_transfers_are_not_read(shop: Shop, monkeypatch):
     ann, top_ups = await shop.account(), shop.top_ups
     await top_ups.credit("bank", "1", ann, USD)
@@ -62,6 +63,8 @@ async def test_incoming_transfers_are_not_read(shop: Shop, monkeypatch):
     assert (await top_ups.retry_pending(), await shop.balance(ann)) == (1, 5 * USD)
 
 
+@pytest.mark.cluster
+@pytest.mark.extended
 async def test_an_interrupted_search_resumes(shop: Shop, monkeypatch, tmp_path):
     ann = await shop.account()
     await shop.top_ups.credit("bank", "1", ann, USD)
@@ -76,6 +79,8 @@ async def test_an_interrupted_search_resumes(shop: Shop, monkeypatch, tmp_path):
     assert found == {3: paid.sequence}
 
 
+@pytest.mark.cluster
+@pytest.mark.extended
 @pytest.mark.parametrize(("trigger", "kind"), [("request", "postgresql"), ("gateway", "sqlite")])
 async def test_a_ledger_restore_is_corrected_without_a_command(shop: Shop, monkeypatch, trigger):
     def credited_count() -> int:
@@ -99,6 +104,7 @@ async def test_a_ledger_restore_is_corrected_without_a_command(shop: Shop, monke
     assert (await top_ups.verify(), await shop.balance(ann)) == (0, 2 * USD)
 
 
+@also_in_memory(pytest.mark.extended)
 async def test_more_lost_payments_than_a_page_are_paid_in_one_run(shop: Shop, monkeypatch):
     monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 2)
     ann, payments = await shop.account(), Payments(shop.database)
@@ -109,6 +115,7 @@ async def test_more_lost_payments_than_a_page_are_paid_in_one_run(shop: Shop, mo
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (5, 6 * USD)
 
 
+@also_in_memory(pytest.mark.extended)
 async def test_a_lost_redemption_is_paid_although_its_batch_was_revoked_later(shop: Shop):
     ann, top_ups, payments = await shop.account(), shop.top_ups, Payments(shop.database)
     first, second = await top_ups.create_codes(USD, 2, batch_id="b")
@@ -119,6 +126,7 @@ async def test_a_lost_redemption_is_paid_although_its_batch_was_revoked_later(sh
     assert (await top_ups.retry_pending(), await shop.balance(ann)) == (1, 2 * USD)
 
 
+@also_in_memory(pytest.mark.extended)
 async def test_a_repeat_is_answered_while_the_ledger_is_silent(shop: Shop, monkeypatch):
     ann = await shop.account()
     paid = await shop.top_ups.credit("bank", "1", ann, USD)
@@ -127,6 +135,8 @@ async def test_a_repeat_is_answered_while_the_ledger_is_silent(shop: Shop, monke
     assert (await shop.top_ups.credit("bank", "1", ann, USD)).sequence == paid.sequence
 
 
+@pytest.mark.cluster
+@pytest.mark.extended
 async def test_a_new_key_needs_no_restart(shop: Shop):
     ann, running = await shop.account(), shop.top_ups
     await replace_float(shop, only_key=True)

@@ -5,6 +5,7 @@ import json
 import time
 from contextlib import AsyncExitStack, suppress
 from itertools import permutations
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import aiohttp
 import pytest
@@ -12,20 +13,21 @@ import pytest_asyncio
 from stripe import WebhookSignature
 from tests.apps.gateway.replica_processes import TIMEOUT_S, Replica, replica
 from tests.apps.gateway.top_up.conftest import FLOAT, USD, Shop
+from tests.client.memory_ledger import also_in_memory, only_in_memory
 
-from tallystick import AsyncClient
+from tallystick import AsyncClient, InvalidArgument
 from tallystick_gateway import ApiKeys, Gateway, Payer
-from tallystick_gateway.errors import CreditFailed, FloatExhausted
+from tallystick_gateway.errors import CreditFailed, DatabaseUnavailable, FloatExhausted
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
+from tallystick_gateway.http.stripe_events import StripeEvents
 from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.runtime.supervisor import ConsoleProcess
 from tallystick_gateway.settings import require_stripe_secret
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Login, Logins, Role
-from tallystick_gateway.store.payments import PaymentBacklog, backlog
+from tallystick_gateway.store.payments import PaymentBacklog, Payments, backlog
 from tallystick_gateway.top_up import stripe_webhook
 from tallystick_gateway.top_up.stripe_webhook import receive
-
-pytestmark = pytest.mark.cluster
 
 SECRET, TOKEN = "whsec_of_the_tests", "t" * 32
 LINK = {"id": "plink_1", "url": "https://buy.stripe.com/abc", "label": "20 USD"}
@@ -81,6 +83,7 @@ async def deliver(shop: Shop, body: str, signature: str | None = None) -> tuple[
     return status, reply.get("status", "")
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_only_valid_recent_paid_events_are_credited_and_only_once(
     shop: Shop, ann, monkeypatch, caplog
 ):
@@ -108,6 +111,7 @@ async def test_only_valid_recent_paid_events_are_credited_and_only_once(
         {"payment_link": "plink_2", "client_reference_id": "order-7"},
     ):
         assert await deliver(shop, event(ann, **changes)) == (200, "ignored")
+    assert await deliver(shop, refund(1, intent=None)) == (200, "ignored")
     assert await shop.top_ups.credits(limit=1) == []
     for each in (event(ann, type=LATER), body):
         assert await deliver(shop, each, signed(each, age_s=200)) == (200, "credited")
@@ -116,7 +120,7 @@ async def test_only_valid_recent_paid_events_are_credited_and_only_once(
     assert (credit.payment_id, credit.note) == ("cs_live_1", "20.5 USD pi_1")
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: Shop, ann):
     cases = {
         "client_reference_id is missing": {"client_reference_id": None},
@@ -146,6 +150,7 @@ async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: S
     assert await shop.balance(ann) == USD
 
 
+@also_in_memory(pytest.mark.thorough)
 async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: Shop, ann, caplog):
     for currency, total, amount in (("jpy", 10, 10 * USD), ("kwd", 1_050, 1_050_000_000)):
         sell(shop, currency=currency, live_mode=False)
@@ -165,7 +170,7 @@ async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: S
     assert await shop.balance(ann) == 111_050_000_000
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_a_fixed_credit_ignores_discounts_and_tax(shop: Shop, ann):
     free = {"amount_total": 0, "payment_status": "no_payment_required", "payment_intent": None}
     assert await deliver(shop, event(ann, id="cs_0", **free)) == (200, "failed")
@@ -184,10 +189,13 @@ def refund(cents: int, intent: str = "pi_1", kind: str = "charge.refunded") -> s
     return json.dumps({"type": kind, "livemode": True, "data": {"object": charge}})
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_a_full_refund_cancels_an_uncredited_payment_in_any_order(shop: Shop, ann):
+    orders = (
+        [(0, 100, 12_000), (12_000, 100, 0)] if shop.memory else [*permutations((0, 100, 12_000))]
+    )
     for account in (ann, b""):
-        for number, order in enumerate(permutations((0, 100, 12_000))):
+        for number, order in enumerate(orders):
             intent = f"pi_{number}{account.hex()}"
             paid = event(account, id=f"cs_{intent}", payment_intent=intent, amount_total=12_000)
             for cents in order:
@@ -197,9 +205,13 @@ async def test_a_full_refund_cancels_an_uncredited_payment_in_any_order(shop: Sh
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (0, 0)
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 @pytest.mark.parametrize(
-    ("kind", "cause"), [("sqlite", "charge.refunded"), ("postgresql", "charge.dispute.created")]
+    ("kind", "cause"),
+    [
+        ("sqlite", "charge.refunded"),
+        pytest.param("postgresql", "charge.dispute.created", marks=pytest.mark.thorough),
+    ],
 )
 async def test_only_the_seller_releases_a_held_payment(shop: Shop, ann, cause, caplog):
     paid = event(ann, amount_total=12_000)
@@ -210,12 +222,14 @@ async def test_only_the_seller_releases_a_held_payment(shop: Shop, ann, cause, c
     await shop.fill(FLOAT)
     assert (await deliver(shop, paid), await shop.top_ups.retry_pending()) == ((200, "failed"), 0)
     assert backlog(shop.database) == PaymentBacklog(0, 0, 1, 0)
-    await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD, "Reviewed")
+    with pytest.raises(InvalidArgument):
+        await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD, "x" * 201)
+    await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD, "x" * 200)
     assert await deliver(shop, refund(12_000)) == (200, "credited")
     assert await shop.balance(ann) == 119 * USD
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_a_review_survives_a_redelivery_but_not_a_new_dispute(shop: Shop, ann):
     paid = event(ann, amount_total=12_000)
     for body in (paid, refund(100)):
@@ -229,7 +243,7 @@ async def test_a_review_survives_a_redelivery_but_not_a_new_dispute(shop: Shop, 
     assert await deliver(shop, refund(50, kind="charge.dispute.created")) == (200, "failed")
 
 
-@pytest.mark.thorough
+@also_in_memory(pytest.mark.thorough)
 async def test_a_refund_keeps_a_signed_transfer_from_being_sent(shop: Shop, ann, monkeypatch):
     def fail(*_, **__):
         raise TimeoutError
@@ -241,6 +255,37 @@ async def test_a_refund_keeps_a_signed_transfer_from_being_sent(shop: Shop, ann,
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (0, 0)
 
 
+@only_in_memory
+async def test_either_field_marks_a_full_refund_but_a_full_dispute_only_holds(shop: Shop, ann):
+    for intent, charge, status in (
+        ("pi_1", {"amount_refunded": 8, "refunded": True}, "cancelled"),
+        ("pi_2", {"amount_refunded": 9}, "cancelled"),
+        ("pi_3", {"amount_refunded": 8}, "failed"),
+        ("pi_4", {"type": "charge.dispute.created"}, "failed"),
+    ):
+        Payments(shop.database).record("stripe", f"cs_{intent}", ann, 9, intent)
+        Payments(shop.database).record("bank", intent, ann, 9, intent)  # is not Stripe's
+        fields = {"type": "charge.refunded", "payment_intent": intent, "amount": 9} | charge
+        assert await deliver(shop, event(ann, **fields)) == (200, status)
+    assert [x.source for x in await shop.top_ups.refund("pi_4", 0, 9, is_full=False)] == ["stripe"]
+    assert [x.subject for x in audit_log.latest(shop.database, "alert.chargeback", 9)] == ["pi_4"]
+
+
+@only_in_memory
+async def test_stripe_gets_200_only_once_the_payment_is_stored(shop: Shop, ann, monkeypatch):
+    async def post(secret):
+        exchange = MagicMock(headers={"stripe-signature": signed(event(ann), secret)})
+        exchange.body, exchange.responder = AsyncMock(return_value=event(ann).encode()), AsyncMock()
+        await StripeEvents(lambda: shop.top_ups, shop.settings).receive(exchange)
+        return exchange.responder.json.call_args.args[0], await shop.balance(ann)
+
+    with monkeypatch.context() as outage:
+        outage.setattr(shop.database, "transaction", Mock(side_effect=DatabaseUnavailable("")))
+        assert await post(SECRET) == (503, 0)
+    assert [await post("whsec_other"), await post(SECRET)] == [(400, 0), (200, 20_500_000_000)]
+
+
+@pytest.mark.cluster
 @pytest.mark.thorough
 async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop, monkeypatch):
     monkeypatch.setenv(TOKEN_VARIABLE, TOKEN)
@@ -293,6 +338,7 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
     assert await shop.balance(ann) == 13_500_000_000
 
 
+@pytest.mark.cluster
 @pytest.mark.extended
 @pytest.mark.parametrize("kind", ["postgresql"])
 @pytest.mark.timeout(600)
@@ -348,6 +394,7 @@ async def test_event_redelivered_to_two_replicas_under_kills_credits_once(
     assert [x.status for x in await shop.top_ups.credits(limit=5)] == ["credited"]
 
 
+@pytest.mark.cluster
 @pytest.mark.thorough
 async def test_an_event_is_credited_while_the_console_is_down(shop: Shop, ann, monkeypatch):
     monkeypatch.setattr(ConsoleProcess, "start", lambda *_: None)

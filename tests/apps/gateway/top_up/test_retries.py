@@ -1,0 +1,154 @@
+"""Pending credits and debits complete once, whatever has interrupted them."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from tests.apps.gateway.top_up.conftest import DAILY, FLOAT, USD, Shop
+from tests.apps.gateway.top_up.killed import STEPS
+from tests.apps.gateway.top_up.mishaps import interrupt
+from tests.client.memory_ledger import only_in_memory
+
+from tallystick import AsyncClient, Code, ConnectionFailed, LimitOf, LimitWindow
+from tallystick_gateway.errors import (
+    CreditFailed,
+    CreditPending,
+    DebitPending,
+    FloatExhausted,
+    Rejected,
+)
+from tallystick_gateway.store import debits
+from tallystick_gateway.store.debits import CHARGEBACK, RETURN, Debit
+from tallystick_gateway.store.payments import Payments
+from tallystick_gateway.top_up.float_account import FloatHistory
+
+pytestmark = only_in_memory
+
+
+async def test_an_interrupted_credit_is_paid_once_after_its_envelope_has_expired(shop, monkeypatch):
+    accounts = {step: await shop.account() for step in STEPS}
+    for step, account in accounts.items():
+        await interrupt(shop, monkeypatch, step, account)
+    await asyncio.sleep(3_600)
+    await shop.forget_keys()
+    assert [await shop.top_ups.retry_pending() for _ in range(2)] == [3, 0]
+    assert [await shop.balance(x) for x in accounts.values()] == [USD] * 3
+
+
+async def test_a_repeated_request_pays_only_what_a_restore_has_lost(shop: Shop):
+    ann, top_ups = await shop.account(), shop.top_ups
+    await top_ups.credit("bank", "kept", ann, 5)
+    async with shop.losing_records():
+        await top_ups.credit("bank", "lost", ann, 70)
+        await top_ups.retry_pending()
+    await asyncio.sleep(3_600)
+    await shop.forget_keys()
+    for payment_id, amount in (("lost", 70), ("kept", 5)):
+        await top_ups.credit("bank", payment_id, ann, amount)
+    assert await shop.balance(ann) == 75
+
+
+async def test_retry_pending_continues_after_payments_that_it_cannot_complete(shop: Shop):
+    ann, bob = await shop.account(), await shop.account()
+    await shop.top_ups.credit("bank", "paid to ann", ann, 7)
+    await shop.forget_keys()
+    shop = shop.with_empty_database()
+    payments = Payments(shop.database)
+    for each in (("paid to ann", bob, 7), ("1", b"x" * 16, 1), ("2", bob, FLOAT), ("3", bob, 20)):
+        payments.record("bank", *each, "")
+    assert await shop.top_ups.retry_pending() == 1
+    assert (await shop.balance(ann), await shop.balance(bob)) == (7, 20)
+    assert [x.status for x in payments.open()] == ["failed", "pending"]
+
+
+async def test_a_debit_completes_only_the_earlier_credits_of_its_account(shop: Shop):
+    ann, bob, payments = await shop.account(), await shop.account(), Payments(shop.database)
+    for each in (("1", bob, 1), ("2", ann, 20), ("3", ann, 300)):
+        payments.record("bank", *each, "")
+    time_ns = payments.get("bank", "2")[0].created_at_ns
+    await shop.top_ups.complete_before(Debit(ann.hex(), "1", RETURN, 1, 1, 0, b"", time_ns))
+    assert (await shop.balance(ann), await shop.balance(bob)) == (20, 0)
+
+
+async def test_funds_are_the_balance_without_holds_and_the_lowest_own_limit(shop: Shop):
+    client, own, owner = shop.client, shop.settings.top_up.account, {"signer": shop.float_owner}
+    ann, other = await shop.account(), (await client.accounts.open("USD", **owner)).id
+    principal = LimitOf.principal(shop.float_owner.principal)
+    euro = (await client.units.create("EUR", 2, shop.issuer.principal)).id
+    await client.limits.set(LimitOf.payee(own, other), "USD", 1, window=LimitWindow.HELD, **owner)
+    await client.holds.reserve(own, ann, FLOAT - 9, expires_in_s=600, **owner)
+    with pytest.raises(FloatExhausted):
+        await shop.top_ups.credit("bank", "1", ann, 10)
+    for of, unit, amount, remaining in (
+        (LimitOf.account(other), "USD", 1, DAILY),
+        (principal, euro, 1, DAILY),
+        (principal, "USD", 0, 0),
+    ):
+        await client.limits.set(of, unit, amount, **owner)
+        status = await shop.top_ups.float_status()
+        assert (status.available, status.daily_remaining) == (9, remaining)
+
+
+async def test_a_refusal_that_the_float_may_have_caused_leaves_a_payment_pending(shop, monkeypatch):
+    async def error_of(code):
+        with monkeypatch.context() as patched:
+            patched.setattr(
+                shop.gateway_client, "submit", AsyncMock(return_value=[Mock(code=code)])
+            )
+            with pytest.raises((CreditPending, CreditFailed)) as raised:
+                await shop.top_ups.credit("bank", str(shop.database.now_ns()), ann, 1)
+        return raised.type
+
+    ann, own = await shop.account(), shop.settings.top_up.account
+    assert await error_of(Code.NOT_A_MEMBER) is CreditFailed
+    await shop.client.payments.transfer(own, ann, FLOAT, signer=shop.float_owner)
+    assert await error_of(Code.NOT_A_MEMBER) is FloatExhausted
+    assert await error_of(Code.ACCOUNT_CLOSED) is CreditFailed
+    await shop.client.accounts.close(own, signer=shop.float_owner)
+    assert await error_of(Code.ACCOUNT_CLOSED) is CreditPending
+
+
+async def test_an_unreadable_float_delays_credits_but_not_debits(shop: Shop, monkeypatch):
+    team, down = await shop.team("acme", 100), Mock(side_effect=ConnectionFailed("It is down."))
+    with monkeypatch.context() as patched:
+        patched.setattr(AsyncClient, "submit", down)
+        with pytest.raises(DebitPending):
+            await shop.customers.withdraw(team, RETURN, "1", 30)
+    await asyncio.sleep(3_600)
+    monkeypatch.setattr(FloatHistory, "row", down)
+    with pytest.raises(CreditPending):
+        await shop.top_ups.credit("bank", "1", team.id, 5)
+    assert (await shop.top_ups.retry_pending(), debits.pending(shop.database)) == (0, [])
+    assert (await shop.customers.account(team)).available == 70
+
+
+async def test_a_debit_takes_at_most_the_balance_and_only_once(shop: Shop):
+    async def take(kind, debit_id, amount):
+        try:
+            debit = await shop.top_ups.debits.take(ann.hex(), shop.issuer, kind, debit_id, amount)
+        except Rejected:
+            return None
+        return debit.amount
+
+    ann = await shop.account()
+    await shop.client.units.issue("USD", ann, 100, signer=shop.issuer)
+    await shop.client.units.set_credit_limit("USD", ann, 1_000, signer=shop.issuer)
+    for kind, debit_id, amount, taken in (
+        (RETURN, "a b", 1, None),
+        (RETURN, "1", 101, None),
+        (RETURN, "1", 30, 30),
+        (RETURN, "1", None, 30),
+        (RETURN, "1", 31, None),
+        (CHARGEBACK, "1", 30, None),
+        (CHARGEBACK, "2", 20, 20),
+        (CHARGEBACK, "3", 80, 50),
+        (CHARGEBACK, "4", 1, None),
+    ):
+        assert await take(kind, debit_id, amount) == taken, (kind, debit_id, amount)
+    await shop.client.units.issue("USD", ann, 500, signer=shop.issuer)
+    await asyncio.sleep(89 * 86_400)
+    await shop.forget_keys()
+    shop = shop.with_empty_database()
+    assert [await take(RETURN, "1", x) for x in (29, 31, 30)] == [None, None, 30]
+    assert [await take(CHARGEBACK, "3", x) for x in (49, 80)] == [None, 50]
+    assert (await shop.top_ups.float_status()).available == FLOAT + 100
