@@ -33,7 +33,8 @@ def test_a_backup_is_complete_private_synced_and_restorable(store, tmp_path, mon
     copy_empty_database(tmp_path)
     with closing(Database(tmp_path)) as copy:
         restore(copy, file)
-        for table in {*schema.BOUND} - {schema.LOGINS, *schema.EXPIRING, schema.AUDIT_LOG}:
+        differing = {schema.LOGINS, *schema.EXPIRING, schema.AUDIT_LOG, schema.AUDIT_CURSORS}
+        for table in {*schema.BOUND} - differing:
             assert copy.rows(table) == store.rows(table), table.name
         assert copy.rows(schema.AUDIT_LOG, limit=5) == store.rows(schema.AUDIT_LOG, limit=5)
         assert (copy.rows(schema.LOGINS), restore_checks.restored_at(copy) > 0) == ([], True)

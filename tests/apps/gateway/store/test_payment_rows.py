@@ -69,6 +69,7 @@ def test_record_replaces_only_a_failed_payment_and_holds_duplicates(database):
         row, _ = payments.get(source, "1")
         assert (is_new, row.amount, row.note, row.failure, row.float_account) == expected
     assert actions(database) == [*["recorded"] * 4, "held", "recorded", "cancelled", "recorded"]
+    assert [each.source for each in payments.duplicates_of(row)] == ["cash"]
     assert payments.unrecorded_sources(row) == {"console", "stripe"}
     payments.swap(row, b"", failure=HELD, float_account="former")
     payments.record("card", "1", ANN, 8, "")

@@ -171,7 +171,7 @@ async def test_a_payment_to_a_bad_account_fails_and_can_be_assigned_again(shop: 
 
 
 @also_in_memory(pytest.mark.thorough)
-async def test_bad_input_records_nothing(shop: Shop):
+async def test_credits_and_codes_require_valid_input_or_record_no_payment(shop: Shop):
     good = {"source": "bank", "payment_id": "1", "account": await shop.account(), "amount": 1}
     for name, values in {
         "source": ("", "a:b", "Bank"),
