@@ -299,3 +299,16 @@ def pay_claim(market, call, amount=0):
     market.books.pay(call, market.booked(receipt), payer, amount)
     call.debt -= amount
     call.situations.add("paid claim")
+
+
+def buy(market, customer, capture_count=1):
+    caller = Caller(market, "short", (customer, "shop.usd"))
+    caller.reserve(caller.cost)
+    return caller.capture_in_parts(capture_count)
+
+
+def buy_on_credit(market, customer):
+    caller = Caller(market, "overrun", (customer, "shop.usd"))
+    caller.reserve(caller.cost // 2, allows_overrun=True, signer=caller.payer)
+    market.transfer((customer, "lab.usd"), market.books.available(customer))
+    return caller.capture(caller.usage)

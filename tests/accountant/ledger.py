@@ -1,4 +1,4 @@
-"""One real node under a virtual clock, and a profile with new principals for each story."""
+"""One node under a virtual clock, and a profile with new principals for each story."""
 
 import asyncio
 import json
@@ -11,6 +11,8 @@ from datetime import UTC, datetime
 from unittest import mock
 
 from tests.accountant.model import owner, unit
+from tests.cli.commands.command_line import commands_built_once
+from tests.client.cluster_profile import cluster_in
 from tests.client.whole_command import run
 from tests.earlier_clock import earlier_clock
 
@@ -35,15 +37,25 @@ def running_node(directory):
         stack.callback(manage.stop_nodes, layout)
         with mock.patch.dict(os.environ, TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK="true"):
             manage.start_all(layout, 120)
-        yield Node(stack, layout, behind_ns)
+        write_profile(layout.directory / FILE_NAME, endpoints=tuple(layout.endpoints))
+        yield Node(stack, layout.directory, behind_ns)
+
+
+@contextmanager
+def fake_node(directory):
+    """Starts no process, but has no receipts, and its histories lack channels."""
+    with ExitStack() as stack:
+        behind_ns = stack.enter_context(earlier_clock(int(time.time() - _START.timestamp())))
+        stack.enter_context(cluster_in(directory))
+        yield Node(stack, directory, behind_ns)
 
 
 class Node:
-    def __init__(self, stack, layout, behind_ns):
-        self.directory, self._behind_ns, self._skipped_s = layout.directory, behind_ns, 0
+    def __init__(self, stack, directory, behind_ns):
+        self.directory, self._behind_ns, self._skipped_s = directory, behind_ns, 0
         loop = blocking_calls.background_loop()
         stack.enter_context(mock.patch.object(loop, "time", self._loop_time))
-        write_profile(self.directory / FILE_NAME, endpoints=tuple(layout.endpoints))
+        stack.enter_context(commands_built_once())
         self.client = stack.enter_context(Client.from_profile(self.directory, key="operator"))
         self.bank = self.register()
         create = self.client.units.create
@@ -93,7 +105,8 @@ class Profile:
         self.keys, self.ids = {}, {}
         (directory / "keys").mkdir(parents=True)
         for name in (FILE_NAME, "ca.pem", "genesis.bin"):
-            shutil.copy(node.directory / name, directory)
+            if (node.directory / name).exists():
+                shutil.copy(node.directory / name, directory)
 
     def open_accounts(self, accounts):
         book, units = load_book(self.directory), self.node.units

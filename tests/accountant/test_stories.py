@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 from tests.accountant import calls, corrections, model, views
+from tests.accountant.calls import buy
 from tests.accountant.ledger import Profile, running_node
 from tests.accountant.market import Market
 from tests.accountant.story import Story
@@ -13,7 +14,7 @@ from tests.accountant.story import Story
 from tallystick_cli import command_table
 from tallystick_cli.commands.export import Format
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 # These commands change something, or show no figure that is derived from payments.
 NO_REPORTS = {
@@ -54,12 +55,6 @@ def market(node, tmp_path):
     return Market(Profile(node, tmp_path), Random(1))
 
 
-def buy(market, customer, capture_count=1):
-    caller = calls.Caller(market, "short", (customer, "shop.usd"))
-    caller.reserve(caller.cost)
-    return caller.capture_in_parts(capture_count)
-
-
 def test_a_joint_expiry_changes_no_closed_month(market):
     market.grant("city.usd", "ann", "0.4")
     buy(market, "ann.usd"), buy(market, "bob.usd")
@@ -90,11 +85,9 @@ def test_a_receipt_leads_to_the_whole_call(market):
 
 
 def test_a_repricing_counts_the_claim(market):
-    caller = calls.Caller(market, "overrun", ("ann.usd", "shop.usd"))
-    caller.reserve(caller.cost // 2, allows_overrun=True, signer=caller.payer)
-    market.transfer(("ann.usd", "lab.usd"), market.books.available("ann.usd"))
-    corrections.reprice(market, caller.capture(caller.usage))
-    assert caller.call.debt
+    call = calls.buy_on_credit(market, "ann.usd")
+    corrections.reprice(market, call)
+    assert call.debt
     views.sellers_bill(market, market.months[0], "shop")
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from tests.client.cluster_profile import cluster_in, open_market
@@ -33,6 +34,10 @@ class Ran:
 
 Run = Callable[..., Ran]
 _load_once = cache(load)  # building a command takes typer as long as running most of them
+
+
+def commands_built_once():
+    return mock.patch("tallystick_cli.command_table.load", lambda name, *_: _load_once(name))
 
 
 @pytest.fixture

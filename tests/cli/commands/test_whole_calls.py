@@ -7,6 +7,8 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from tests.cli.commands.command_line import commands_built_once
+from tests.client.cluster_profile import cluster_in
 from tests.client.whole_command import output_of, run, tallystick
 from tests.earlier_clock import earlier_clock
 
@@ -18,17 +20,23 @@ from tallystick_cli.support import call_corrections, call_search
 from tallystick_gateway.billing.overcharges import refund_overcharge
 from tallystick_ledger.pricing import ALWAYS, Window
 
-pytestmark = pytest.mark.cluster
 USD, DAY_S, NO_CARD = 10**9, 86_400, CardId(bytes(16))
+REAL = pytest.param("real", marks=[pytest.mark.cluster, pytest.mark.thorough])
+on_a_real_node = pytest.mark.parametrize("ledger", [REAL], indirect=True)
 
 
-@pytest.fixture(scope="module")
-def ledger(tmp_path_factory):
+@pytest.fixture(scope="module", params=[REAL, "fake"])
+def ledger(request, tmp_path_factory):
     with ExitStack() as stack:
         stack.enter_context(chdir(tmp_path_factory.mktemp("calls")))
         behind_ns = stack.enter_context(earlier_clock(30 * DAY_S))
-        tallystick("cluster", "up", "--nodes", 1)
-        stack.callback(run, "cluster", "down")
+        stack.enter_context(commands_built_once())
+        log = []
+        if request.param == "fake":
+            log = stack.enter_context(cluster_in(Path.cwd())).ledger.log
+        else:
+            tallystick("cluster", "up", "--nodes", 1)
+            stack.callback(run, "cluster", "down")
         for line in (
             "principal new bank ann bob",
             "unit new USD --issuer bank",
@@ -44,7 +52,7 @@ def ledger(tmp_path_factory):
         lines = [Price(NO_CARD, models[x], meter, n * USD * 10**6, window=w) for x, n, w in prices]
         card = bob.cards.publish("USD", lines, effective_in_s=90).id
         behind_ns[0] -= 100 * 10**9
-        yield *clients, bob.cards.read(card), behind_ns
+        yield *clients, bob.cards.read(card), behind_ns, log, len(log)
 
 
 class Shop:
@@ -96,7 +104,9 @@ class Shop:
 
 @pytest.fixture
 def shop(ledger):
-    return Shop(ledger)
+    *parts, fake_log, length = ledger
+    del fake_log[length:]  # the fake node reads its whole log for each page of history
+    return Shop(parts)
 
 
 def say(line, exit_code=0, key="bob"):
@@ -119,12 +129,16 @@ def recipients(result):
     ("totals", "claim_paid", "command", "exit_code", "spent"),
     [
         ((3, 8), 0, "refund {}", 0, (0, 0, 0)),
-        ((3, 8), 0, "refund {} 2 USD", 0, (6, 0, 0)),
+        pytest.param((3, 8), 0, "refund {} 2 USD", 0, (6, 0, 0), marks=pytest.mark.thorough),
         ((3, 8), 0, "refund {} 9 USD", 2, (8, 0, 0)),
         ((3, 8), 0, "reprice {} --usage output=9", 2, (8, 0, 0)),
-        ((3, 8, 8), 0, "reprice {} --usage output=2", 0, (2, 0, 0)),
-        ((3, 10, 10), 0, "refund {} 8 USD", 0, (2, 0, 0)),
-        ((10, 15), 0, "reprice {} --usage output=10", 0, (10, 0, 0)),
+        pytest.param(
+            (3, 8, 8), 0, "reprice {} --usage output=2", 0, (2, 0, 0), marks=pytest.mark.thorough
+        ),
+        pytest.param((3, 10, 10), 0, "refund {} 8 USD", 0, (2, 0, 0), marks=pytest.mark.thorough),
+        pytest.param(
+            (10, 15), 0, "reprice {} --usage output=10", 0, (10, 0, 0), marks=pytest.mark.thorough
+        ),
         ((15,), 0, "reprice {} --usage output=11", 2, (10, 0, 5)),
         ((15,), 0, "refund {} 5 USD", 0, (10, 0, 0)),
         ((15,), 0, "refund {} 5 USD --idempotency-key waiver", 2, (10, 0, 5)),
@@ -194,7 +208,6 @@ def test_a_call_that_is_open_or_not_found_whole_is_refused(shop, monkeypatch):
     assert shop.spent() == (5, 0, 0)
 
 
-@pytest.mark.thorough
 def test_late_captures_of_a_pruned_hold_belong_to_the_call(shop):
     shop.reserve()
     first = shop.capture(3, final=False)
@@ -209,6 +222,7 @@ def test_late_captures_of_a_pruned_hold_belong_to_the_call(shop):
 
 
 @pytest.mark.extended
+@on_a_real_node
 def test_a_call_has_more_captures_than_a_block_can_cite(shop):
     hold = shop.ann.holds.reserve(shop.first, shop.till, USD, expires_in_s=600).id
     for total in range(1, 301):
@@ -218,7 +232,7 @@ def test_a_call_has_more_captures_than_a_block_can_cite(shop):
         assert shop.bob.accounts.get(shop.till).balance == 10
 
 
-@pytest.mark.thorough
+@on_a_real_node
 @pytest.mark.parametrize("ratio", [0.75, 1])
 def test_commands_say_what_grants_get(shop, ratio):
     grant = data(f"grant make bank.usd ann 20 USD --ratio {ratio} --days 1", "bank")["grant"]
@@ -238,6 +252,7 @@ def test_commands_say_what_grants_get(shop, ratio):
     assert shop.spent() == (2 - 2 * ratio, 0, 0)
 
 
+@on_a_real_node
 def test_correcting_one_record_names_the_rest(shop):
     first, last = shop.call(3, 15)
     assert f"this call: {first}." in say(f"refund {last} 10 USD", 3)
@@ -259,6 +274,7 @@ def test_a_call_keeps_the_price_of_its_start(shop, hour, price):
     assert shop.spent() == (4 * price, 0, 0)
 
 
+@on_a_real_node
 def test_reconcile_and_the_commission_follow_a_claim(shop):
     (cited,) = shop.call(15)
     shop.pay_claim(2)
@@ -276,6 +292,7 @@ def test_reconcile_and_the_commission_follow_a_claim(shop):
     assert blocking_calls.run(totals).routed == 11 * USD
 
 
+@on_a_real_node
 def test_a_released_hold_whose_excess_was_refunded_costs_the_rest(shop):
     shop.reserve()
     captured = shop.capture(8, final=False)
@@ -307,6 +324,7 @@ def test_other_corrections_during_a_reprice_are_reported_and_not_doubled(shop, m
 
 def test_reconcile_counts_an_open_claim_as_cost(shop):
     (cited,) = shop.call(15)
+    assert shop.reconcile(15) == ("underpaid", 5)
     shop.bob.payments.refund(cited, 2 * USD)
     assert shop.reconcile(8) == ("overpaid", 0)
     say(f"refund {cited} --call")
@@ -314,7 +332,7 @@ def test_reconcile_counts_an_open_claim_as_cost(shop):
     assert data(f"reconcile {shop.till.hex()} --log log")["waived"] == str(5 * USD)
 
 
-@pytest.mark.thorough
+@on_a_real_node
 def test_older_evidence_does_not_call_a_claim_open(shop):
     shop.call(15)
     shop.reconcile(15, "--save-evidence", "old")
@@ -325,7 +343,7 @@ def test_older_evidence_does_not_call_a_claim_open(shop):
     assert "cannot show" in say(line, 1)
 
 
-@pytest.mark.thorough
+@on_a_real_node
 def test_a_closed_account_leaves_the_other_payments_refundable(shop):
     (cited,) = shop.call(20)
     shop.pay_claim(10)
@@ -334,7 +352,7 @@ def test_a_closed_account_leaves_the_other_payments_refundable(shop):
     say(f"refund {cited} 1 USD")
 
 
-@pytest.mark.thorough
+@on_a_real_node
 def test_a_pruned_card_reprices_only_with_call(shop):
     lines = [Price(NO_CARD, shop.card.model("m"), shop.card.lines[0].meter, USD * 10**6)]
     old = shop.bob.cards.publish("USD", lines, effective_in_s=90).id
@@ -349,7 +367,7 @@ def test_a_pruned_card_reprices_only_with_call(shop):
     assert shop.spent() == (4, 0, 0)
 
 
-@pytest.mark.thorough
+@on_a_real_node
 def test_history_has_both_sides_of_a_refund_to_the_sellers_own_grant(shop):
     shop.bank.units.issue("USD", shop.till, 10 * USD)
     grant = data(f"grant make {shop.till.hex()} ann 10 USD --ratio 1 --days 1")["grant"]
@@ -368,7 +386,7 @@ def test_a_hub_refunds_only_what_is_left_of_an_overcharge(shop):
         assert (blocking_calls.run(refunding), shop.spent()) == (2 * USD, (2, 0, 0))
 
 
-@pytest.mark.thorough
+@on_a_real_node
 def test_a_part_is_not_shown_as_the_whole_call(shop):
     first, last = shop.call(3, 8)
     for cited, paid in (

@@ -1,14 +1,19 @@
 """Builds projections of sample histories."""
 
+import sqlite3
+from contextlib import closing
 from random import Random
 
 import pytest
 from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, an_id
 from tests.client.statements.histories import Told
 
+from tallystick.statements import sqlite_projection
+from tallystick.statements._slim import Retention, SlimProjection
 from tallystick.statements.sqlite_projection import Projection
 
 BLOCKS = 40
+HOUR_NS = 3_600 * 10**9
 END_NS = 2**63 - 1
 SEEDS = [7, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(20, 23))]
 ACME, BETA, SMALL, LARGE, KEY, OTHER_KEY = map(an_id, range(6))
@@ -34,3 +39,24 @@ def booked(calls, path=":memory:"):
     projection.add(SHOP, OWNER, UNIT)
     projection.book(SHOP, calls.entries, 0)
     return projection
+
+
+def slim(path=":memory:", hold_retention_ns=HOUR_NS):
+    return SlimProjection(path, LEDGER, Retention(None, "UTC", hold_retention_ns))
+
+
+def write_released(path, projection):
+    """Writes a projection's data to a file as releases 0.2.0 and 0.3.0 stored it."""
+    rows = projection.rows()
+    widths = {"account": 6, "day": 3, "origin": 6, "posting": 22, "usage": 11}
+    with closing(sqlite3.connect(path)) as db, db:
+        db.executescript(sqlite_projection._SCHEMA)  # later versions only add to it
+        db.execute("CREATE TABLE counted (account, hold, lines, is_over)")
+        for table, *row in rows:
+            if table == "meta":
+                db.execute("INSERT INTO meta VALUES (4, ?)", row[1:])
+            if table == "origin" and (row[8] or row[9]):
+                db.execute("INSERT INTO counted VALUES (?, ?, ?, ?)", (*row[:2], *row[8:]))
+            if table in widths and (table != "origin" or row[2]):
+                marks = ", ".join("?" * widths[table])
+                db.execute(f"INSERT INTO {table} VALUES ({marks})", row[: widths[table]])

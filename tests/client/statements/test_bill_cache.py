@@ -10,13 +10,22 @@ import pytest
 from tests.client.statements.calls import INPUT, LEDGER, OUTPUT, OWNER, SHOP, UNIT, Calls, an_id
 from tests.client.statements.fake_stream import FakeStream
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.projections import ACME, BETA, BLOCKS, KEY, SMALL, booked
+from tests.client.statements.projections import (
+    ACME,
+    BETA,
+    BLOCKS,
+    HOUR_NS,
+    KEY,
+    SMALL,
+    booked,
+    slim,
+)
 
 from tallystick.errors import ArchiveUnavailable, ConfigurationError
 from tallystick.reading.posting import Side
 from tallystick.statements import _corrections, _slim, _sums, reports
 from tallystick.statements._booking import Batch
-from tallystick.statements._slim import Retention, SlimProjection
+from tallystick.statements._slim import SlimProjection
 from tallystick.statements.projection_sync import catch_up, compare, follow
 from tallystick.statements.reports import Dimension, EntryKind, Selection
 from tallystick.statements.sqlite_projection import DAY_NS, Projection, ProjectionDamaged
@@ -31,7 +40,6 @@ from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.state_rows import AccountFlags
 
 START_NS = parse_instant("2026-10-31")
-HOUR_NS = DAY_NS // 24
 GRANT = an_id(50)
 
 
@@ -78,10 +86,6 @@ class Node(FakeStream):
         return [
             x for x in self.entries[::-1] if wanted.since_ns <= x.timestamp_ns < wanted.until_ns
         ]
-
-
-def slim(path=":memory:", hold_retention_ns=HOUR_NS):
-    return SlimProjection(path, LEDGER, Retention(None, "UTC", hold_retention_ns))
 
 
 def open_as_0_9(cache, opened):

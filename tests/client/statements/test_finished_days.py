@@ -1,14 +1,21 @@
-"""`tallystick export --finished-days` to a directory, against a real node."""
+"""`tallystick export --finished-days` to a directory."""
 
+from datetime import UTC
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from pyarrow import parquet
 from tests.cli.admin.backup_commands import run
+from tests.client.statements.calls import LEDGER, OWNER, SHOP, Calls
 from tests.client.statements.days import Seller, nodes
+from tests.client.statements.projections import ACME, END_NS, SMALL, booked
 
 from tallystick.errors import InvalidArgument
 from tallystick.statements import _finished_days
+from tallystick.statements._export_store import open_store
+from tallystick.statements.export_rows import Exported
+from tallystick.statements.sqlite_projection import DAY_NS
 from tallystick_cli.commands.export import Format, _open_store
 from tallystick_cli.support.report_period import parse_period
 
@@ -117,3 +124,16 @@ def test_invalid_options_are_rejected(kind, out, start, finished_days, message):
     with pytest.raises(InvalidArgument, match=message) as raised:
         _open_store(kind, out, parse_period(start, "", "UTC"), finished_days=finished_days)
     assert "secret@" not in str(raised.value)
+
+
+def test_an_export_has_the_finished_days_that_the_ledger_still_has(tmp_path):
+    calls, client = Calls(), SimpleNamespace(ledger_id=LEDGER)
+    for at_ns, amount in (DAY_NS - 1, 1), (DAY_NS + 1, 20), (DAY_NS + 9, 300), (2 * DAY_NS, 4_000):
+        calls.charge(at_ns, ACME, amount, SMALL)
+    for count, days, amounts in (8, 2, [1, 320]), (8, 0, [1, 320]), (4, 1, [1, 20]), (2, 1, [1]):
+        with booked(Calls(entries=calls.entries[:count])) as cache:
+            job = client, cache, open_store(str(tmp_path)), UTC, (0, END_NS), 0, 3 * DAY_NS - 1
+            written = _finished_days.FinishedDays(*job).write([Exported(SHOP, OWNER, "USD", 2, ())])
+        files = [rows for name, rows in sorted(content(tmp_path).items()) if name[0] != "_"]
+        assert [sum(row["posted_steps"] for row in rows) for rows in files] == amounts
+        assert len(written.days) == days

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -12,12 +13,11 @@ from tests.client.statements.projections import END_NS, project
 from tallystick.reading.posting import GIVES_BACK, Authority, Posting, Side
 from tallystick.resources.grants import GrantState
 from tallystick.statements.finops_focus_export import is_charge
-from tallystick.statements.grant_report import GrantReport, report_of, with_passed
+from tallystick.statements.grant_report import GrantReport, Passed, report_of, with_passed
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Columns
 from tallystick_ledger.ids import (
     AccountId,
-    Amount,
     GrantId,
     SequenceNumber,
     TimestampNs,
@@ -28,6 +28,7 @@ from tallystick_ledger.results import Cause
 
 BLOCKS = 60
 GRANT = GrantId(bytes(range(16)))
+STATE = GrantState(SimpleNamespace(grant=GRANT, amount=100, grantee="ann", created_at_ns=8), None)
 
 
 def reports(made: Told, kept: Projection) -> list[GrantReport]:
@@ -121,17 +122,15 @@ def _posting(cause: str, side: Side, amount: int) -> Posting:
 @pytest.mark.parametrize("cause", sorted(GIVES_BACK))
 @pytest.mark.parametrize("is_over", [False, True])
 def test_refunds_are_deducted_in_the_grant_report(cause: str, is_over: bool) -> None:
-    made = random_ledger(0, BLOCKS)
-    row = replace(next(iter(made.state.grants)), grant=GRANT, amount=Amount(100))
-    account = made.state.accounts[row.pool_account]
     own = [_posting("GRANT", Side.CREDIT, 100), _posting("CAPTURE", Side.DEBIT, 40)]
     back = [_posting(cause, Side.CREDIT, 10)]
+    unrelated = [_posting(cause, Side.DEBIT, 1), replace(back[0], grant=b"other")]
     credits_posted = 100 if is_over else 110
     found = report_of(
-        GrantState(row, account),
+        STATE,
         Columns(debits_posted=40, credits_posted=credits_posted),
         own if is_over else own + back,
-        back if is_over else [],
+        (back if is_over else []) + unrelated,
     )
     assert found.adds_up
     assert (found.kept, found.back_to_pool) == (30, 10 if is_over else 0)
@@ -140,3 +139,18 @@ def test_refunds_are_deducted_in_the_grant_report(cause: str, is_over: bool) -> 
 def test_statements_and_reports_agree_on_refund_causes() -> None:
     causes = {each.name for each in Cause if is_charge(_posting(each.name, Side.CREDIT, 1))}
     assert causes == GIVES_BACK
+
+
+def test_each_payment_from_a_provider_to_the_grantee_is_listed_once() -> None:
+    shop, ann, bob = b"shop" * 4, b"ann", b"bob"
+    received = _posting("TRANSFER", Side.CREDIT, 5)
+    sent = replace(received, side=Side.DEBIT, counterparty=ann)
+    ignored = {"timestamp_ns": 7}, {"posted": 0}, {"cause": "REFUND"}, {"counterparty": bob}
+    books = {
+        account: [each, each, *(replace(each, **change) for change in ignored)]
+        for account, each in ((shop, sent), (ann, received))
+    }
+    report = report_of(STATE, Columns(), [_posting("CAPTURE", Side.DEBIT, 40)], [])
+    for read, unread in ([shop], ()), ([ann], (shop,)), ([shop, ann], ()):
+        found = with_passed(report, {x: books[x] for x in read}, {shop: "shop", ann: "ann"})
+        assert (found.passed, found.unread) == ((Passed(shop, ann, "TRANSFER", 2, 10),), unread)

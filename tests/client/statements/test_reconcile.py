@@ -210,7 +210,6 @@ def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
     assert found(run(*RECONCILE, "--json")) == expected
 
 
-@pytest.mark.thorough
 def test_few_completed_streams_count_as_stopped_unless_the_hub_waits_for_usage(hub, run):
     completed = {"status": 200, "events": 50, "output": 50, "min_output_tokens": 5}
     estimate(hub, completed)
@@ -223,7 +222,6 @@ def test_few_completed_streams_count_as_stopped_unless_the_hub_waits_for_usage(h
     assert verdict(run, "--wait-for-usage") == (1, "NOT RECONCILED: 1 underpaid, 3 stopped.")
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("prompts", "missing"), [([100], 0), ([100, 100], 100_000), ([101], 101_000)]
 )
@@ -249,7 +247,6 @@ def test_a_line_without_counts_hides_neither_other_lines_nor_a_stream(hub, run):
     assert verdict(run) == (1, "NOT RECONCILED: 2 unpaid, 1 underpaid.")
 
 
-@pytest.mark.thorough
 def test_only_a_bounded_number_of_short_test_calls_is_free(hub, run):
     hub.call()
     for _ in range(101):
@@ -263,7 +260,6 @@ def test_only_a_bounded_number_of_short_test_calls_is_free(hub, run):
     assert "2 unpaid" in verdict(run)[1]
 
 
-@pytest.mark.thorough
 def test_what_the_log_cannot_show_is_not_checked_and_fails_only_if_strict(hub, run):
     hold = hub.reserve()
     hub.capture(hold, input=20, cache_read=80, output=10)

@@ -1,9 +1,7 @@
 """The sums that the projection keeps while booking agree with its postings."""
 
-import sqlite3
 import threading
 from collections import Counter
-from contextlib import closing
 from dataclasses import replace
 from datetime import date
 from functools import partial
@@ -25,6 +23,7 @@ from tests.client.statements.projections import (
     SMALL,
     booked,
     project,
+    write_released,
 )
 
 from tallystick.errors import InvalidArgument
@@ -36,8 +35,6 @@ from tallystick.statements.invoice import Sum, sums_of
 from tallystick.statements.reports import Check, Dimension, EntryKind, Group, Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import in_zone, parse_instant, parse_zone, start_of
-
-pytestmark = pytest.mark.thorough
 
 ZONES = ("UTC", "Asia/Shanghai", "Asia/Kathmandu", "America/New_York")
 NOON = parse_instant("2026-11-10T12:00")
@@ -59,6 +56,7 @@ def from_postings(projection, account, from_ns, to_ns, zone):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.thorough
 def test_sums_equal_statements_and_invoices_from_postings(seed):
     made, zone = random_ledger(seed, BLOCKS), parse_zone("Asia/Kathmandu")
     with project(made) as projection:
@@ -85,6 +83,7 @@ def posted(flows, causes, side):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.thorough
 def test_the_fast_path_agrees_with_the_general_path(seed, monkeypatch):
     def rows():
         with project(random_ledger(seed, BLOCKS)) as random, booked(november_calls(40)) as calls:
@@ -223,6 +222,7 @@ def test_the_largest_net_amount_is_ranked_first(by):
         {"to_ns": NOON + 1},
     ],
 )
+@pytest.mark.thorough
 def test_a_page_does_not_scan_the_charges_that_it_skips(wanted):
     calls, steps = Calls(), []
     calls.charge(NOON, ACME, 1, SMALL, KEY)
@@ -266,6 +266,7 @@ def test_readers_and_a_writer_do_not_wait_for_each_other(tmp_path, monkeypatch):
         assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
 
 
+@pytest.mark.thorough
 def test_concurrent_writers_of_a_new_file_book_each_charge_once(tmp_path):
     calls, found = november_calls(10), []
 
@@ -281,24 +282,8 @@ def test_concurrent_writers_of_a_new_file_book_each_charge_once(tmp_path):
     assert found == [len(calls.entries) // 2] * 4
 
 
-def write_released(path, projection):
-    """Writes a projection's data to a file as releases 0.2.0 and 0.3.0 stored it."""
-    rows = projection.rows()
-    widths = {"account": 6, "day": 3, "origin": 6, "posting": 22, "usage": 11}
-    with closing(sqlite3.connect(path)) as db, db:
-        db.executescript(sqlite_projection._SCHEMA)  # later versions only add to it
-        db.execute("CREATE TABLE counted (account, hold, lines, is_over)")
-        for table, *row in rows:
-            if table == "meta":
-                db.execute("INSERT INTO meta VALUES (4, ?)", row[1:])
-            if table == "origin" and (row[8] or row[9]):
-                db.execute("INSERT INTO counted VALUES (?, ?, ?, ?)", (*row[:2], *row[8:]))
-            if table in widths and (table != "origin" or row[2]):
-                marks = ", ".join("?" * widths[table])
-                db.execute(f"INSERT INTO {table} VALUES ({marks})", row[: widths[table]])
-
-
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.thorough
 def test_projection_from_a_release_migrates_offline_and_resumes(seed, tmp_path):
     made, path = random_ledger(seed, BLOCKS), tmp_path / "cache"
     halves = {account: each[: len(each) * 2 // 3] for account, each in made.histories.items()}

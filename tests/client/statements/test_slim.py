@@ -34,8 +34,6 @@ from tallystick.statements.sqlite_projection import DAY_NS, Projection
 from tallystick.texts.timestamps import parse_zone, start_of
 from tallystick_ledger.results import Cause, Effect
 
-pytestmark = pytest.mark.thorough
-
 ZONE = "America/New_York"
 KEPT = Retention(100, ZONE, 3_600 * 10**9)
 START_NS = start_of(date(2026, 9, 20), parse_zone(ZONE))
@@ -135,7 +133,7 @@ def full_sums(entries, zone=ZONE):
         return all_sums(full, zone)
 
 
-@pytest.mark.parametrize("is_converted", [False, True])
+@pytest.mark.parametrize("is_converted", [pytest.param(False, marks=pytest.mark.thorough), True])
 def test_sums_lists_and_searches_survive_trimming_and_a_restart(is_converted, tmp_path):
     entries, path = half_a_year(), tmp_path / "cache"
     if is_converted:
@@ -238,7 +236,14 @@ def test_what_was_deleted_is_never_reported_as_missing(tmp_path, monkeypatch):
                 reader.charge_of_hold(SALES, entries[0].made, is_recent=False)
 
 
-@pytest.mark.parametrize(("lost", "is_rebuilt"), [(1, False), (4, False), (25, True), (150, True)])
+@pytest.mark.parametrize(
+    ("lost", "is_rebuilt"),
+    [
+        (4, False),
+        (25, True),
+        *(pytest.param(*x, marks=pytest.mark.thorough) for x in [(1, False), (150, True)]),
+    ],
+)
 def test_a_restore_removes_the_lost_charges(lost, is_rebuilt):
     entries, saved = half_a_year(), []
     surviving, last = entries[:-lost], entries[-1]
@@ -254,6 +259,7 @@ def test_a_restore_removes_the_lost_charges(lost, is_rebuilt):
         assert all_sums(kept) == full_sums(calls.entries)
 
 
+@pytest.mark.thorough
 def test_an_unreadable_account_keeps_its_sums_through_a_restore_and_a_change_of_zone(tmp_path):
     entries, path = half_a_year(), tmp_path / "cache"
     surviving = entries[: [at for at, each in enumerate(entries) if each.made][-5]]

@@ -1,0 +1,202 @@
+"""Each way of booking `sample_day` gives the sums and bills that were worked out by hand."""
+
+from dataclasses import astuple, replace
+from datetime import UTC
+from functools import partial
+
+import pytest
+from tests.client.statements.calls import INPUT, LEDGER, OWNER, SHOP, UNIT, Calls
+from tests.client.statements.projections import ACME, BETA, END_NS, booked, slim, write_released
+from tests.client.statements.sample_day import (
+    CITY,
+    DAY,
+    DISCOUNT,
+    EUR,
+    LAB,
+    SAVINGS,
+    SHOP_EUR,
+    SUBSIDY,
+    TERMS,
+    Day,
+)
+
+from tallystick.reading.posting import Side
+from tallystick.statements import reports
+from tallystick.statements._booking import Batch
+from tallystick.statements._cached_bills import CachedBills
+from tallystick.statements._charges import moved_amounts
+from tallystick.statements.bills import bills_of, purchases_of
+from tallystick.statements.export_rows import Exported
+from tallystick.statements.invoice import Sum, sums_of
+from tallystick.statements.reports import Dimension, EntryKind, Selection
+from tallystick.statements.sqlite_projection import Projection
+from tallystick.statements.statement import Columns
+from tallystick_ledger.results import Cause
+
+HISTORY = DAY.history(SHOP)
+SALES = {  # by customer and paying account
+    (ACME, ACME): Sum(6, 100 + 20 + 60 + 120 + 9, 7 + 6, {INPUT: 10 + 8 + 20 + 6}, 1, 20),
+    (ACME, SUBSIDY): Sum(0, 80 + 8, 4),
+    (ACME, CITY): Sum(0, 0, 3),
+    (BETA, BETA): Sum(5, 40 + 270 + 19 + 13, 45, {INPUT: 4 + 30 + 10 + 50}, 1, 40),
+    (BETA, DISCOUNT): Sum(0, 30),
+    (BETA, SHOP): Sum(0, 0, 5),
+    (BETA, SAVINGS): Sum(1, 35),
+}
+BALANCES = Columns(0, 70 + 300 + 17 + 500, 0, 804 + 9_000 + 1_000 + 21 + 55 + 1 + 470 + 5)
+
+
+def sales(cache, **wanted):
+    by = Dimension.CUSTOMER, Dimension.COUNTERPARTY
+    found = reports.sums(cache, Selection([SHOP], **wanted), *by)
+    return {(group.customer, group.counterparty): each for group, each in found.items()}
+
+
+def exported(cache, account):
+    rows = cache.postings(account, 0, END_NS), cache.usages(account, 0, END_NS)
+    return Exported(account, OWNER, "USD", 2, *rows, None, partial(cache.counterparty, account))
+
+
+@pytest.fixture(params=["full", "slim"])
+def cache(request):
+    with slim() if request.param == "slim" else Projection(":memory:", LEDGER) as made:
+        made.add(SHOP, OWNER, UNIT)
+        yield made
+
+
+@pytest.mark.parametrize("page_size", [1, 2, 99])
+def test_each_sale_is_booked_to_its_customer_model_and_end_user(cache, page_size):
+    for start in range(0, len(HISTORY), page_size):
+        cache.book(SHOP, HISTORY[: start + page_size], 0)
+    assert (sales(cache), cache.followed(SHOP).columns) == (SALES, BALANCES)
+    for customer, (model, key) in TERMS.items():
+        own = {group: each for group, each in SALES.items() if group[0] == customer}
+        assert sales(cache, models=[model], end_users=[key], kinds=list(EntryKind)) == own
+        listed = reports.charges(cache, Selection([SHOP], end_users=[key]))
+        assert [each.customer for each in listed] == [customer] * {ACME: 9, BETA: 8}[customer]
+    assert all(customer == payer for customer, payer in sales(cache, kinds=[EntryKind.TRANSFER]))
+    assert cache.sponsored(SHOP) == {SUBSIDY: ACME, DISCOUNT: BETA}
+
+
+def test_a_batch_is_undone_wherever_a_restore_cuts_it():
+    with booked(Calls(entries=HISTORY)) as full:
+        for entry in HISTORY:
+            full.rewind(full.followed(SHOP), entry.timestamp_ns)
+            full.book(SHOP, HISTORY, 0)
+            assert (sales(full), full.followed(SHOP).columns) == (SALES, BALANCES)
+
+
+@pytest.mark.parametrize("count", [1, -3])
+def test_a_migrated_file_has_the_same_sums(tmp_path, count):
+    with booked(Calls(entries=HISTORY[:count])) as old:
+        write_released(tmp_path / "cache", old)
+    with booked(Calls(entries=HISTORY), tmp_path / "cache") as migrated:
+        assert sales(migrated) == SALES
+
+
+def test_the_fast_path_books_any_captured_and_released_amounts_alike(monkeypatch):
+    day = Day(entries=[*HISTORY], sequence=DAY.sequence)
+    for change in {"cause": Cause.EXPIRY}, {"origin": LAB}, {"grant": SUBSIDY}:
+        for first, second in (change, {}), ({}, change):
+            day.reserve(ACME, 5)
+            captured, released = day.share("CAPTURE", 3), day.share("RELEASE", 2)
+            day.capture(1, replace(captured, **first), replace(released, **second))
+    with booked(day) as fast:
+        monkeypatch.setattr(Batch, "_call_fast_path", lambda *_: None)
+        with booked(day) as general:
+            assert fast.rows() == general.rows()
+
+
+def test_the_captures_of_an_unknown_hold_are_booked_once(cache):
+    day = Day()
+    for tokens, payer, amount in (1, SUBSIDY, 10), (3, ACME, 20), (7, SUBSIDY, 40):
+        entry = day.capture(tokens, day.share("CAPTURE", amount, payer, beyond=amount), final=False)
+        cache.book(SHOP, [entry], 0)
+    assert sales(cache) == {
+        (SUBSIDY, SUBSIDY): Sum(1, 10, used={INPUT: 1}),
+        (ACME, ACME): Sum(1, 20, used={INPUT: 2}),
+        (ACME, SUBSIDY): Sum(1, 40, used={INPUT: 4}),
+    }
+
+
+def test_a_full_file_books_the_free_usage_of_an_unknown_hold():
+    with booked(Calls(entries=[Day().capture(3)])) as full:
+        assert sales(full) == {(b"", b""): Sum(1, used={INPUT: 3})}
+
+
+def test_a_charge_names_its_hold_even_without_usage_or_payment():
+    free, claim = HISTORY[9], HISTORY[-1]
+    with slim() as kept:
+        kept.add(SHOP, OWNER, UNIT)
+        kept.book(SHOP, HISTORY, 0)
+        holds = kept.holds(SHOP, 0, END_NS)
+    assert (holds[free.sequence], holds[claim.sequence]) == (free.record.hold, claim.record.claim)
+
+
+def bills_for(cache, *accounts):
+    for account in accounts:
+        cache.add(account, OWNER, EUR if account == SHOP_EUR else UNIT)
+        cache.book(account, DAY.history(account), 0)
+    return CachedBills(cache, [exported(cache, each) for each in accounts], 0, END_NS)
+
+
+def figures(bills, *names):
+    return {key[0]: [getattr(bill, x) for x in names] for key, bill in bills.items()}
+
+
+def test_a_sellers_bills_tell_discounts_sponsors_and_transfers_apart(cache):
+    shop = bills_for(cache, SHOP, SHOP_EUR, DISCOUNT)
+    bills = shop.sales(shop.accounts, None, by_model=True)
+    assert figures(bills, "charges", "charged", "given_back", "estimates", "estimated") == {
+        ACME: [6, 397, 20, 1, 20],
+        BETA: [6, 407, 50, 1, 40],
+    }
+    assert figures(bills, "discount", "total", "paid_by_sponsors", "paid_by_customer") == {
+        ACME: [0, 377, 81, 296],
+        BETA: [25, 332, 0, 332],
+    }
+    assert figures(shop.sales([SHOP], [BETA], by_model=False), "total") == {BETA: [332]}
+    assert (shop.transfers(None), shop.transfers([LAB])) == ({UNIT: 700 + 21}, {UNIT: 21})
+    for query, expected in (
+        ((SHOP, Side.CREDIT, None), {ACME: 377, BETA: 332}),
+        ((SHOP, Side.CREDIT, [ACME]), {ACME: 377}),
+        ((SHOP, Side.DEBIT, None), {SHOP: 16}),
+        ((DISCOUNT, Side.DEBIT, None), {}),
+    ):
+        found = shop.by_key(*query).items()
+        assert {group.customer: x.charged - x.given_back for group, x in found} == expected
+
+
+def test_a_buyers_bill_leaves_out_what_grants_paid_and_got_back(cache):
+    buyers = bills_for(cache, ACME, SHOP, DISCOUNT, CITY)
+    bills = buyers.purchases(buyers.accounts, by_model=False)
+    assert figures(bills, "total", "purchases") == {
+        ACME: [296, {(SHOP, b""): SALES[ACME, ACME]}],
+        SHOP: [16, {(LAB, b""): Sum(1, 17, 1, {INPUT: 30})}],
+    }
+    assert not cache.returns_transfer(CITY, DAY.history(CITY)[-1].sequence)
+
+
+def test_bills_and_invoices_from_postings():
+    with booked(Calls(entries=HISTORY)) as full:
+        sold, bought = (reports.invoice_sums(full, Selection([SHOP], side=x), UTC) for x in Side)
+        assert sums_of(exported(full, SHOP), UTC) == sold | bought
+        bills = bills_of([exported(full, SHOP)], UTC, full.sponsored(SHOP), [DISCOUNT])
+        purchases = purchases_of([exported(full, SHOP)], UTC)
+    assert figures(purchases, "charged") == {SHOP: [17]}
+    assert figures(bills, "total", "discount", "paid_by_sponsors") == {
+        ACME: [380, 0, 84],
+        BETA: [297, 30, 0],
+        SAVINGS: [35, 0, 0],
+        CITY: [-3, 0, 0],
+        SHOP: [-5, 0, 0],
+    }
+
+
+@pytest.mark.parametrize(
+    ("account", "expected"), [(SHOP, [804, 118, 370, 17, 703]), (ACME, [0, 0, 0, 309, 309])]
+)
+def test_the_moved_amounts_of_single_charges_add_up(account, expected):
+    amounts = [moved_amounts(each, account) for each in DAY.history(account)]
+    rows = [(*astuple(each), each.payer_share) for each in amounts]
+    assert [*map(sum, zip(*rows, strict=True))] == expected
