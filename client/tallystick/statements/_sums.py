@@ -299,9 +299,9 @@ class Payers:
 
     def __init__(self, tables: Tables, from_ns: int = 0, to_ns: int = LAST_NS) -> None:
         self._tables = tables
-        first_ns, _ = month_of(
-            max(0, min(from_ns, LAST_NS) - CORRECTION_WINDOW_NS), tables.zone or UTC
-        )
+        since_ns = min(from_ns, LAST_NS) - CORRECTION_WINDOW_NS
+        # Outside UTC, the first month starts before 1970, which `month_of` refuses.
+        first_ns = month_of(since_ns, tables.zone or UTC)[0] if since_ns > 32 * _DAY_NS else 0
         self._period = first_ns, min(to_ns, LAST_NS)
 
     def is_sponsor(self, source: bytes, customer: bytes) -> bool:
