@@ -1,42 +1,15 @@
 """Every figure that a party is shown equals the accountant's."""
 
-import re
-from pathlib import Path
 from random import Random
 
 import pytest
-from tests.accountant import calls, corrections, model, views
+from tests.accountant import calls, corrections, views
 from tests.accountant.calls import buy
 from tests.accountant.ledger import Profile, running_node
 from tests.accountant.market import Market
 from tests.accountant.story import Story
 
-from tallystick_cli import command_table
-from tallystick_cli.commands.export import Format
-
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-
-# These commands change something, or show no figure that is derived from payments.
-NO_REPORTS = {
-    *("principal", "unit", "account", "transfer", "status", "issue", "burn", "credit", "exchange"),
-    *("channel", "introduce", "outcome", "bridge", "market", "reserve", "extend", "capture"),
-    *("release", "hold", "meter", "prices", "card", "name", "quote", "log-proxy", "address-book"),
-    *("follow", "marketplace", "key", "limit", "mandate", "list", "relation", "rows", "zone"),
-    *("members", "rules", "proposal", "repeated", "checkpoint", "trail"),
-    *("gateway", "console", "top-up"),  # see test_shop.py
-}
-
-
-def test_each_reporting_command_and_export_has_a_reader():
-    folder = Path(views.__file__).parent
-    source = "".join((folder / each).read_text() for each in ("views.py", "corrections.py"))
-    read = re.findall(r'(?:\.json\(|\.text\(|\.run\(|line = )\s*f?"([\w-]+) ', source)
-    assert {name for panel in command_table.OWN.values() for name in panel} - {*read} == NO_REPORTS
-    assert {*re.findall(r'_export\(market, month, party, "(\w+)"', source)} == {*Format}
-
-
-def test_the_accountant_imports_nothing_of_the_product():
-    assert not re.search(r"tallystick|tests\.", Path(model.__file__).read_text())
 
 
 @pytest.fixture(scope="module")

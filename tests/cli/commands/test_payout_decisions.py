@@ -73,7 +73,7 @@ def test_a_used_key_is_never_paid_again(payer):
 
 
 def test_a_row_whose_key_has_expired_is_found_in_the_history(payer, monkeypatch):
-    assert payer.pay("pay-1,shop,3 #INV-7,shop,4") == (0, "PAID PAID", 7)
+    assert [*map(payer.pay, ("pay-1,shop,3", "#INV-7,shop,4"))] == [(0, "PAID", 3), (0, "PAID", 4)]
     payer.since_ns = time.time_ns()
     monkeypatch.setattr(limits, "MAX_PAGE_RECORDS", 1)
     for row in "pay-1,shop,3", "#pay-1,shop,3", "INV-7,shop,4":

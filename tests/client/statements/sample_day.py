@@ -80,7 +80,7 @@ def _sample_day():
     day = Day()
     share = day.share
     opened = day.reserve(ACME, 150)
-    day.add(opened.record, code=Code.PRICE_MISMATCH)
+    day.add(opened.record, code=Code.MALFORMED, conts=opened.conts[:128])
     plain = day.capture(10, share("CAPTURE", 100), share("RELEASE", 50))
     day.capture(999)  # a replay
     day.give_back(plain, {ACME: 7})
@@ -104,7 +104,7 @@ def _sample_day():
     subsidized = day.capture(20, share("CAPTURE", 120), share("CAPTURE", 80, SUBSIDY))
     day.give_back(subsidized, {ACME: 6, SUBSIDY: 4})
     day.reserve(ACME, 9, subsidy=8)  # both grants end at its capture, so their pools get refunds
-    ends = moved("GRANT_RETURN", DISCOUNT, SHOP, 470), moved("GRANT_RETURN", SUBSIDY, CITY, 516)
+    ends = moved("GRANT_RETURN", DISCOUNT, SHOP, 468), moved("GRANT_RETURN", SUBSIDY, CITY, 516)
     last = day.capture(6, *ends, share("CAPTURE", 9), share("CAPTURE", 8, SUBSIDY))
     day.give_back(last, {CITY: 3})
     day.give_back(discounted, {BETA: 45, SHOP: 5})
@@ -118,8 +118,10 @@ def _sample_day():
 
     day.reserve(BETA, 11)  # overruns, and another account pays a part of the claim
     day.capture(50, share("CAPTURE", 13, beyond=2), share("CLAIM", 70, claim=day.hold))
+    day.capture(999)  # a replay
     paying = records.PayClaim(ClaimOperation.PAY, day.hold, 35, SAVINGS)
-    day.add(paying, share("PAY_CLAIM", 35, SAVINGS, claim=day.hold))
+    unrelated = moved("GRANT_RETURN", DISCOUNT, SHOP, 2)
+    day.add(paying, unrelated, share("PAY_CLAIM", 35, SAVINGS, claim=day.hold))
     return day
 
 

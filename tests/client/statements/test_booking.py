@@ -18,13 +18,14 @@ from tests.client.statements.sample_day import (
     SUBSIDY,
     TERMS,
     Day,
+    moved,
 )
 
 from tallystick.reading.posting import Side
 from tallystick.statements import reports
 from tallystick.statements._booking import Batch
 from tallystick.statements._cached_bills import CachedBills
-from tallystick.statements._charges import moved_amounts
+from tallystick.statements._charges import billed, moved_amounts
 from tallystick.statements.bills import bills_of, purchases_of
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, sums_of
@@ -86,7 +87,7 @@ def test_a_batch_is_undone_wherever_a_restore_cuts_it():
             assert (sales(full), full.followed(SHOP).columns) == (SALES, BALANCES)
 
 
-@pytest.mark.parametrize("count", [1, -3])
+@pytest.mark.parametrize("count", [1, -4])
 def test_a_migrated_file_has_the_same_sums(tmp_path, count):
     with booked(Calls(entries=HISTORY[:count])) as old:
         write_released(tmp_path / "cache", old)
@@ -101,6 +102,8 @@ def test_the_fast_path_books_any_captured_and_released_amounts_alike(monkeypatch
             day.reserve(ACME, 5)
             captured, released = day.share("CAPTURE", 3), day.share("RELEASE", 2)
             day.capture(1, replace(captured, **first), replace(released, **second))
+    day.reserve(ACME, 5)
+    day.add(replace(HISTORY[2].record, hold=day.hold, usage=None), day.share("CAPTURE", 5))
     with booked(day) as fast:
         monkeypatch.setattr(Batch, "_call_fast_path", lambda *_: None)
         with booked(day) as general:
@@ -108,10 +111,10 @@ def test_the_fast_path_books_any_captured_and_released_amounts_alike(monkeypatch
 
 
 def test_the_captures_of_an_unknown_hold_are_booked_once(cache):
-    day = Day()
+    day, unrelated = Day(), moved("GRANT_RETURN", DISCOUNT, SHOP, 2)
     for tokens, payer, amount in (1, SUBSIDY, 10), (3, ACME, 20), (7, SUBSIDY, 40):
-        entry = day.capture(tokens, day.share("CAPTURE", amount, payer, beyond=amount), final=False)
-        cache.book(SHOP, [entry], 0)
+        paid = day.share("CAPTURE", amount, payer, beyond=amount)
+        cache.book(SHOP, [day.capture(tokens, unrelated, paid, final=False)], 0)
     assert sales(cache) == {
         (SUBSIDY, SUBSIDY): Sum(1, 10, used={INPUT: 1}),
         (ACME, ACME): Sum(1, 20, used={INPUT: 2}),
@@ -119,8 +122,12 @@ def test_the_captures_of_an_unknown_hold_are_booked_once(cache):
     }
 
 
-def test_a_full_file_books_the_free_usage_of_an_unknown_hold():
-    with booked(Calls(entries=[Day().capture(3)])) as full:
+def test_a_full_file_books_and_undoes_unpaid_records_of_unknown_holds():
+    day = Day()
+    day.capture(3)
+    expiry = day.effect(moved("EXPIRY", SUBSIDY, SHOP, 0, origin=LAB))
+    with booked(day) as full:
+        full.rewind(full.followed(SHOP), expiry.timestamp_ns)
         assert sales(full) == {(b"", b""): Sum(1, used={INPUT: 3})}
 
 
@@ -200,3 +207,7 @@ def test_the_moved_amounts_of_single_charges_add_up(account, expected):
     amounts = [moved_amounts(each, account) for each in DAY.history(account)]
     rows = [(*astuple(each), each.payer_share) for each in amounts]
     assert [*map(sum, zip(*rows, strict=True))] == expected
+
+
+def test_a_capped_hold_is_billed_at_most_what_it_held():
+    assert [billed(price, held=5) for price in (4, 5, 6)] == [4, 5, 5]

@@ -40,7 +40,7 @@ def advance(entries, start, size=99):
     return asyncio.run(commission.advance(client, SHOP, FEE_CARD, start, None))
 
 
-@pytest.mark.parametrize(("size", "step_count"), [(1, 22), (99, 1)])
+@pytest.mark.parametrize(("size", "step_count"), [(1, 23), (99, 1)])
 def test_advance_adds_captures_and_claims_less_their_refunds(size, step_count):
     position, is_current = Position(), False
     for _ in range(step_count):
@@ -78,7 +78,8 @@ def test_advance_fails_if_no_node_returns_the_cited_payment():
 def test_totals_collect_only_what_the_account_paid_under_the_fee_card():
     day, totals = Day(), Totals()
     day.meter(SHOP, LAB, {SHOP: 3}, FEE_CARD)
-    day.meter(SHOP, LAB, {SHOP: 20})
+    other = Day().meter(SHOP, LAB, {SHOP: 20})
+    day.add(other.record, moved("EXPIRY", SHOP, LAB, 9, card=FEE_CARD), *other.effects)
     day.meter(LAB, SHOP, {LAB: 100}, FEE_CARD)
     day.give_back(day.capture(1, moved("CAPTURE", SHOP, LAB, 4_000)), {SHOP: 500}, LAB)
     for entry in day.entries:

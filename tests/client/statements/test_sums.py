@@ -1,10 +1,12 @@
 """The tables of sums are exact at the edges of their quarters, days and months."""
 
+import time
+from dataclasses import replace
 from itertools import combinations
 
 import pytest
 from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls
-from tests.client.statements.projections import ACME, BETA, SMALL, booked
+from tests.client.statements.projections import ACME, BETA, END_NS, SMALL, booked
 from tests.client.statements.sample_day import DAY, NOON, SAVINGS, SUBSIDY
 
 from tallystick.errors import ConfigurationError
@@ -18,12 +20,12 @@ from tallystick.statements.sqlite_projection import DAY_NS
 from tallystick.texts.timestamps import parse_instant
 
 # New York's November begins at 04:00 UTC.
-INSTANTS = "10-31T09:59 11-01T03:50 11-01T03:55 11-01T04:00 11-01T12:00 11-30T10:00 12-02T00:20"
+INSTANTS = "10-31T09:59 10-31T18:40 11-01T03:55 11-01T04:00 11-01T12:00 11-30T10:00 12-02T00:20"
 TIMES = [parse_instant(f"2026-{each}") for each in INSTANTS.split()]
 
 
-def in_new_york(keep_days):
-    made = SlimProjection(":memory:", LEDGER, Retention(keep_days, "America/New_York"))
+def in_zone(keep_days, zone="America/New_York"):
+    made = SlimProjection(":memory:", LEDGER, Retention(keep_days, zone))
     made.add(SHOP, OWNER, UNIT)
     return made
 
@@ -42,7 +44,7 @@ def net(cache, by, *period):
 @pytest.mark.parametrize("keep_days", ["full", 100, None])
 def test_any_period_has_its_own_charges_also_after_summing_again(keep_days, monkeypatch):
     monkeypatch.setattr(_sums, "MAX_UNSUMMED_ROWS", 4)
-    with booked(Calls()) if keep_days == "full" else in_new_york(keep_days) as cache:
+    with booked(Calls()) if keep_days == "full" else in_zone(keep_days) as cache:
         for entry in powers_of_two().entries:
             cache.book(SHOP, [entry], 0)
         for _ in range(2):
@@ -52,12 +54,27 @@ def test_any_period_has_its_own_charges_also_after_summing_again(keep_days, monk
                 for by in Dimension.PROVIDER, Dimension.CUSTOMER:
                     assert net(cache, by, from_ns, to_ns) == 2**end - 2**first
             _sums.sum_again(Tables(cache._db, SHOP), TIMES[4])
+        _sums.remove_from(Tables(cache._db, SHOP), TIMES[-1])
+        assert net(cache, Dimension.CUSTOMER) == 63
+        assert _sums.next_charge_ns(Tables(cache._db, SHOP), 2**64) == END_NS
 
 
-def test_a_stored_month_has_the_calendar_of_released_files():
-    with booked(powers_of_two()) as full:
+@pytest.mark.parametrize("machine_zone", ["EST5", "IST-5:30"])
+def test_a_full_file_has_the_released_calendar_on_any_machine(request, machine_zone):
+    request.addfinalizer(time.tzset)
+    with pytest.MonkeyPatch.context() as patch, booked(Calls()) as full:
+        patch.setenv("TZ", machine_zone)
+        time.tzset()
+        full.book(SHOP, powers_of_two().entries, 0)
         rows = full._db.execute("SELECT start_ns, v1 FROM month").fetchall()
-    assert rows[1] == (parse_instant("2026-11-01T12:00"), 16)
+        assert rows == [
+            (parse_instant(f"2026-{x}-01T12:00"), y) for x, y in ((10, 1), (11, 16), (12, 64))
+        ]
+        full.rewind(full.followed(SHOP), TIMES[1])
+        assert net(full, Dimension.MODEL) == 1
+        full.book(SHOP, [replace(x, sequence=x.sequence + 99) for x in DAY.history(SHOP)], 0)
+        from_ns = parse_instant("2026-11-30T23:00") + 90 * DAY_NS
+        assert SUBSIDY in _sums.Payers(Tables(full._db, SHOP), from_ns).grants
 
 
 def test_split_rows_add_up_in_any_order():
@@ -73,11 +90,12 @@ def test_split_rows_add_up_in_any_order():
 
 
 @pytest.mark.parametrize(
-    ("from_ns", "is_known"), [(-(2**70), True), (NOON + 90 * DAY_NS, True), (2**70, False)]
+    ("from_ns", "is_known"), [(0, True), (NOON + 90 * DAY_NS, True), (2**70, False)]
 )
 def test_payers_are_known_while_their_sales_can_be_refunded(from_ns, is_known):
-    with booked(Calls(entries=DAY.history(SHOP))) as full:
-        payers = _sums.Payers(Tables(full._db, SHOP), from_ns, 2**71)
+    with in_zone(None, "Asia/Tokyo") as cache:
+        cache.book(SHOP, DAY.history(SHOP), 0)
+        payers = _sums.Payers(cache.kept(SHOP), from_ns, 2**71)
         assert (SUBSIDY in payers.grants) == is_known != payers.is_sponsor(SAVINGS, BETA)
 
 
@@ -86,12 +104,13 @@ def test_misbooked_corrections_are_found_only_in_whole_months(trimmed_ns, misboo
     calls = Calls()
     calls.charge(trimmed_ns, ACME, 5_000, SMALL)
     monkeypatch.setattr(Batch, "_is_transfer", lambda *_: False)
-    with in_new_york(keep_days=1) as cache:
+    with in_zone(keep_days=1) as cache:
         transfer, refund = DAY.entries[12:14]
         cache.book(SHOP, [*calls.entries, transfer, refund], 0)
         cache.trim(SHOP)
         _corrections.rebook(cache.kept(SHOP))
         assert net(cache, Dimension.CUSTOMER) == 5_000 - misbooked
+        assert net(cache, Dimension.CUSTOMER, trimmed_ns + 1) == -misbooked
         assert not _sums.Payers(cache.kept(SHOP), NOON + 90 * DAY_NS).grants
         with pytest.raises(ConfigurationError, match="only daily sums"):
             net(cache, Dimension.CUSTOMER, 0, trimmed_ns + 1)
