@@ -50,7 +50,7 @@ class _BlockingExecutor(ThreadPoolExecutor):
 @contextmanager
 def _virtual_time(patch):
     """Makes the running loop and the SDK's clock skip all waits. Threads take no time."""
-    loop, readings, now_s, real_ns = asyncio.get_running_loop(), count(), 0.0, MACHINE.now_ns
+    loop, readings, now_s, real_ns = asyncio.get_running_loop(), count(), 100.0, MACHINE.now_ns
 
     def select(timeout_s):
         nonlocal now_s

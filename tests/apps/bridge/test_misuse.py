@@ -138,7 +138,7 @@ async def test_invalid_responses_from_one_node_do_not_stop_a_route(scene, monkey
 
 
 @also_in_memory(pytest.mark.thorough)
-async def test_a_hold_that_appears_between_two_reads_keeps_its_destination(scene, monkeypatch):
+async def test_the_worker_reads_the_destination_again_once_a_hold_is_confirmed(scene, monkeypatch):
     hold, honest, early = await scene.send(), Confirmed.rows, [True]
 
     async def rows(self, kind, keys, **options):
@@ -191,6 +191,7 @@ async def test_in_doubt_payment_is_not_blocked_by_one_over_max_in_flight(scene):
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
     older, in_doubt = (_PaymentState(os.urandom(16), True, 0, destination=named) for _ in range(2))
     assert carrier._within_in_flight_limit([in_doubt]) == [in_doubt]
+    status.route.max_in_flight -= 1  # earlier payments can exceed it
     assert carrier._within_in_flight_limit([older, in_doubt]) == [in_doubt]
 
 
@@ -346,4 +347,5 @@ async def test_relayer_does_not_pay_if_the_idempotency_window_is_too_short(scene
     async with scene.agent():
         await ended(scene, paid)
     assert (await scene.south.hold(scene.payer, unpaid)).is_open
+    assert await refusals(scene.north, scene.pool, Kind.TRANSFER) == 0  # it did not even try
     assert await scene.north.balance(scene.payee) == 700

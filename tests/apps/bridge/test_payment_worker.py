@@ -83,7 +83,7 @@ async def test_the_terms_apply_to_the_minor_unit_and_nanosecond(scene, monkeypat
             assert north.time_of(300 * 10**9 + 1_000, south) == expected
 
 
-async def test_look_up_finds_transfers_whose_keys_the_ledger_has_forgotten(scene):
+async def test_look_up_finds_transfers_whose_keys_the_ledger_has_forgotten(scene, monkeypatch):
     paid, marked = await scene.send(), await scene.send()
     await scene.pay_by_hand(marked, 1, scene.company.spares[1])
     await scene.pay_by_hand(paid)
@@ -93,6 +93,9 @@ async def test_look_up_finds_transfers_whose_keys_the_ledger_has_forgotten(scene
     await scene.pay_by_hand(b"h" * 16, 3)
     await asyncio.sleep(2 * 86_400)
     async with working(scene, margin_hours=1) as worker:
+        with monkeypatch.context() as outage:
+            outage.setattr(worker._here, "send", DOWN)
+            await worker.run()
         await worker.run(2)
     assert [(await scene.ended(each)).amount for each in (paid, later)] == [105, 15]
     assert (await scene.ended(marked), worker.alarms) == (ReturnReason.NONE, [])
@@ -153,7 +156,19 @@ async def test_a_blocked_payment_waits_with_backoff_until_it_is_too_late(scene, 
         await worker.run(13)
         assert await is_open(scene, hold, small) == [True, False]
         assert await refusal_count(scene.north, scene.pool) == 5  # after 0, 1, 3, 7 and 11 s
+        assert worker._payments[hold].read_until_ns < scene.north.client.now_ns() - 1_800 * 10**9
         assert await scene.ended(hold) is ReturnReason.BUSY
+
+
+async def test_the_next_batch_does_not_pay_a_hold_that_has_closed_while_it_waited(scene):
+    await limit_pool(scene, 699)
+    hold = await scene.send()
+    async with working(scene) as worker:
+        await worker.run(0.5)
+        await scene.south.client.holds.release(hold, signer=scene.inbox.signer)
+        await limit_pool(scene, 700)
+        await worker.run(2)
+    assert await scene.north.balance(scene.payee) == 0
 
 
 async def test_a_frozen_account_costs_one_attempt_and_lost_holds_raise_alarms(scene, monkeypatch):
@@ -165,6 +180,7 @@ async def test_a_frozen_account_costs_one_attempt_and_lost_holds_raise_alarms(sc
     async with working(scene) as worker:
         await worker.run(40)
         assert await is_open(scene, paid, unpaid) == [True, True]
+        assert worker._payments[unpaid].delay_s == 60
         assert await refusal_count(scene.north, scene.pool) == 3
         assert await refusal_count(scene.south, scene.inbox) == 2
         await scene.south.client.holds.release(released, signer=scene.inbox.signer)
@@ -203,11 +219,16 @@ async def test_the_cancel_limit_refills_and_exempts_a_payment_in_doubt(scene, mo
         return 3 - len(left)
 
     async with working(scene, margin_hours=1) as worker:
-        await scene.send()  # a payment does not count
         assert await returned_count(1_000) == 2
         with monkeypatch.context() as outage:
             outage.setattr(worker._there, "send", DOWN)
             in_doubt = [await scene.send(life_s=3_600.4) for _ in range(3)]
             await worker.run(0.4)
         assert [await scene.ended(each) for each in in_doubt] == [ReturnReason.TOO_LATE] * 3
+        await scene.send()  # a payment does not count
         assert [await returned_count(150), await returned_count(250)] == [0, 1]
+        paid = await scene.send(700, 1)
+        await scene.pay_by_hand(paid)
+        await worker.run()
+        assert (await scene.ended(paid)).amount == 1
+        assert await refusal_count(scene.north, scene.pool) == 0

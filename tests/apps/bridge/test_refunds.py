@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
 from tests.apps.bridge.world import MONEY
@@ -64,16 +65,19 @@ async def test_a_late_refund_is_owed_in_proportion_once_its_hold_is_deleted(scen
     assert await spent(scene, 0) == 209
 
 
-async def test_refunds_in_the_other_direction_are_neither_unfinished_nor_forwarded(scene):
+async def test_only_confirmed_refunds_in_the_routes_direction_are_unfinished_or_owed(scene):
     async def pay_and_refund(side, payer, payee, **key):
         payments = side.client.payments
         paid = await payments.transfer(payer.account, payee.account, 5, signer=payer.signer)
         await payments.refund(paid.sequence, 5, signer=payee.signer, **key)
 
     await refund(scene, await payment(scene), 100)
+    unrefunded = await payment(scene)
     async with scene.route() as route:
         refunds = Refunds(route)
         (received,) = await refunds.unfinished()
+        unconfirmed = replace(received, refund=replace(received.refund, cited=unrefunded))
+        assert await refunds.refund_owed(unconfirmed) is None
         key = (await refunds.refund_owed(received)).reference
         await pay_and_refund(scene.south, scene.inbox, scene.payer, idempotency_key=key)
         await pay_and_refund(scene.north, scene.payee, scene.pool)

@@ -19,7 +19,8 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.store import debits
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN, Debit
-from tallystick_gateway.store.payments import Payments
+from tallystick_gateway.store.payments import HELD, Payments
+from tallystick_gateway.top_up import refunds
 from tallystick_gateway.top_up.float_account import FloatHistory
 
 pytestmark = only_in_memory
@@ -35,7 +36,7 @@ async def test_an_interrupted_credit_is_paid_once_after_its_envelope_has_expired
     assert [await shop.balance(x) for x in accounts.values()] == [USD] * 3
 
 
-async def test_a_repeated_request_pays_only_what_a_restore_has_lost(shop: Shop):
+async def test_a_repeated_request_rechecks_the_history_and_pays_only_a_lost_credit(shop: Shop):
     ann, top_ups = await shop.account(), shop.top_ups
     await top_ups.credit("bank", "kept", ann, 5)
     async with shop.losing_records():
@@ -61,21 +62,24 @@ async def test_retry_pending_continues_after_payments_that_it_cannot_complete(sh
     assert [x.status for x in payments.open()] == ["failed", "pending"]
 
 
-async def test_a_debit_completes_only_the_earlier_credits_of_its_account(shop: Shop):
+async def test_only_earlier_credits_of_its_account_complete_before_a_debit(shop: Shop):
     ann, bob, payments = await shop.account(), await shop.account(), Payments(shop.database)
+    async with shop.losing_records():
+        await shop.top_ups.credit("bank", "lost", ann, 4_000)
     for each in (("1", bob, 1), ("2", ann, 20), ("3", ann, 300)):
         payments.record("bank", *each, "")
     time_ns = payments.get("bank", "2")[0].created_at_ns
     await shop.top_ups.complete_before(Debit(ann.hex(), "1", RETURN, 1, 1, 0, b"", time_ns))
-    assert (await shop.balance(ann), await shop.balance(bob)) == (20, 0)
+    assert (await shop.balance(ann), await shop.balance(bob)) == (4_020, 0)
 
 
-async def test_funds_are_the_balance_without_holds_and_the_lowest_own_limit(shop: Shop):
+async def test_funds_are_the_available_balance_and_the_lowest_remaining_limit(shop: Shop):
     client, own, owner = shop.client, shop.settings.top_up.account, {"signer": shop.float_owner}
     ann, other = await shop.account(), (await client.accounts.open("USD", **owner)).id
     principal = LimitOf.principal(shop.float_owner.principal)
     euro = (await client.units.create("EUR", 2, shop.issuer.principal)).id
     await client.limits.set(LimitOf.payee(own, other), "USD", 1, window=LimitWindow.HELD, **owner)
+    await client.limits.set(principal, "USD", 2 * DAILY, **owner)
     await client.holds.reserve(own, ann, FLOAT - 9, expires_in_s=600, **owner)
     with pytest.raises(FloatExhausted):
         await shop.top_ups.credit("bank", "1", ann, 10)
@@ -87,6 +91,40 @@ async def test_funds_are_the_balance_without_holds_and_the_lowest_own_limit(shop
         await client.limits.set(of, unit, amount, **owner)
         status = await shop.top_ups.float_status()
         assert (status.available, status.daily_remaining) == (9, remaining)
+    await shop.fill(1)
+    size = len(shop.memory.ledger.log)
+    assert (await shop.top_ups.retry_pending(), len(shop.memory.ledger.log)) == (0, size)
+
+
+async def test_only_the_sellers_credit_of_that_stripe_payment_accepts_its_refunds(shop: Shop):
+    ann, top_ups, payments = await shop.account(), shop.top_ups, Payments(shop.database)
+    await top_ups.refund("pi_1", 5, 0, is_full=False)
+    payments.record("stripe", "cs_1", ann, 20, "20 USD pi_1", HELD)
+    await top_ups.credit("bank", "cs_1", ann, 1)
+    with pytest.raises(CreditFailed):
+        await top_ups.credit("stripe", "cs_1", ann, 20, "20 USD pi_1", is_automatic=True)
+    assert refunds.failure_of(shop.database, "pi_1") == HELD
+    assert (await top_ups.credit("stripe", "cs_1", ann, 15)).note == "20 USD pi_1"
+
+
+async def test_a_duplicate_stays_held_if_an_older_replica_clears_its_failure(shop: Shop):
+    ann, payments = await shop.account(), Payments(shop.database)
+    for source in ("bank", "shop"):
+        payments.record(source, "1", ann, 20, "")
+    assert payments.swap(*payments.get("shop", "1"), failure="")
+    assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (1, 20)
+
+
+async def test_retry_pending_pays_a_credit_before_a_later_debit(shop: Shop, monkeypatch):
+    team = await shop.team("acme", 100)
+    with monkeypatch.context() as patched:
+        patched.setattr(AsyncClient, "submit", Mock(side_effect=TimeoutError))
+        Payments(shop.database).record("bank", "1", team.id, 50, "")
+        with pytest.raises(DebitPending):
+            await shop.customers.withdraw(team, CHARGEBACK, "1", 130)
+    await asyncio.sleep(3_600)
+    await shop.top_ups.retry_pending()
+    assert (await shop.customers.account(team)).available == 20
 
 
 async def test_a_refusal_that_the_float_may_have_caused_leaves_a_payment_pending(shop, monkeypatch):
