@@ -90,6 +90,8 @@ def test_a_bucket_gets_a_file_for_each_commit_and_eight_are_merged(group, monkey
     slots = [[part.slot for part in each.contents.parts] for each in backups[6:]]
     assert (slots, size_of(group.path, group)) == ([[1, 2, 3, 4, 5, 6, 7], [9], [9, 10]], 9)
     backups[6].verify_checksums()  # a slow reader still finds its files
+    monkeypatch.setattr("tallystick_node.limits.EPOCH_RECORD_BITS", 1)
+    assert group.back_up(10).contents.parts[-1].slot == 11  # starts an epoch
 
 
 @pytest.mark.parametrize(("block_count", "starts"), [(1, [1, 2, 3]), (99, [1])])
@@ -178,6 +180,10 @@ def test_full_backup_file_waits_for_next_membership_proof(tmp_path):
     writer.add(blocks[1], b"")
     assert (writer.is_full, writer.proof) == (True, step.checkpoint)
     writer.commit(step.checkpoint)
+    writer.add(blocks[2], b"")
+    assert writer.is_full, "a change of CAs removes no signer"
+    file = writer._tail.file
     writer.close()
+    assert file.closed, "or its buffer could reach the disk during the next writer's run"
     assert [each.size_bytes for each in backup.contents.parts] == [*map(len, blocks[:2])]
     backup.verify_checksums()

@@ -1,10 +1,18 @@
-"""Tests the read access rules directly on state rows."""
+"""Tests the read access rules and authentication directly, without a node."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
+import asyncio
+from contextlib import suppress
+from unittest.mock import AsyncMock, Mock
+from grpc.aio import AbortError
+from tallystick_node.clients.authentication import Caller
+from tallystick_ledger.signing.read_token import METADATA_KEY
+from tallystick_node.errors import HistoryLostError
+from tallystick_proto.v1.ledger_pb2 import GetKeysRequest
 from tallystick_ledger.ids import PrincipalId, PublicKey, SequenceNumber, TimestampNs
 from tallystick_ledger.records import Scope
 from tallystick_ledger.signing.keys import SigningKey
@@ -115,3 +123,45 @@ def test_lists_and_quotas_need_the_principal_and_a_scope(scope: Scope, principal
         is_allowed = scope in scopes if principal == ALICE else scope is Scope.AUDIT
         with nullcontext() if is_allowed else pytest.raises(DeniedError):
             require(Reader(ALICE, scope), principal)
+
+
+@pytest.mark.parametrize(
+    ("scope", "error", "status", "logged", "alarms"),
+    [
+        (Scope.READ, None, None, 0, 0),
+        (Scope.AUDIT, None, None, 1, 0),
+        (None, None, "UNAUTHENTICATED", 0, 0),
+        (Scope.AUDIT, DeniedError("no"), "PERMISSION_DENIED", 1, 0),
+        (Scope.READ, HistoryLostError("secret"), "UNAVAILABLE", 0, 0),
+        (Scope.READ, OSError("secret"), "UNAVAILABLE", 0, 1),
+        (Scope.READ, AbortError(), None, 0, 0),
+        (Scope.READ, asyncio.CancelledError(), None, 0, 0),
+    ],
+)
+async def test_authentication_audit_logging_and_errors_of_a_call(scope, error, status, logged, alarms):
+    """Without a scope, the call has no token."""
+    method, audit_log, alarm = "/tallystick.v1.Ledger/GetKeys", Mock(), Mock()
+    node = Authenticator(
+        ledger_id=bytes(32),
+        kernel=SimpleNamespace(row=lambda *_: key_row(scope)),
+        log_time_ns=int,
+        clock_ns=int,
+        witness=audit_log,
+        on_failure=alarm,
+    )
+    token = METADATA_KEY, sign(SigningKey(KEY), bytes(32), method, b"", 10**9).encode()
+    abort = AsyncMock(side_effect=AbortError)
+    context = SimpleNamespace(invocation_metadata=lambda: [token] if scope else [], abort=abort)
+    handler = node.unary(method, GetKeysRequest, AsyncMock(side_effect=error))
+    with suppress(AbortError, asyncio.CancelledError):
+        await handler.unary_unary(b"", context)
+    assert (abort.call_args and abort.call_args.args[0].name) == status
+    assert "secret" not in str(abort.call_args)
+    assert (audit_log.log_call.call_count, alarm.call_count) == (logged, alarms)
+
+
+def test_an_auditor_that_is_revoked_during_its_call_is_still_logged() -> None:
+    node = Mock(reader=Mock(side_effect=[Reader(ALICE, Scope.AUDIT), UnauthenticatedError()]))
+    caller = Caller(node, "", b"", None, KEY)
+    caller.reader()
+    assert caller.auditor() == KEY

@@ -123,10 +123,3 @@ async def test_an_auditors_stream_is_logged_before_its_first_response(world, mon
         await call(world, "Watch", world.auditor).read()
 
 
-@pytest.mark.parametrize(("error", "alarms"), [(HistoryLostError, 0), (DamagedLogError, 1)])
-async def test_a_failed_read_sends_the_client_to_another_node(world, monkeypatch, error, alarms):
-    monkeypatch.setattr(world.node.history_reads, "page", Mock(side_effect=error("secret")))
-    monkeypatch.setattr(world.node.authenticator, "on_failure", alarm := Mock())
-    stream = call(world, "ListRecords", world.alice.owner.key)
-    assert (await stream.code(), alarm.call_count) == (grpc.StatusCode.UNAVAILABLE, alarms)
-    assert "secret" not in await stream.details()

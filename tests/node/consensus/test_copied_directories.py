@@ -345,6 +345,7 @@ def test_a_recreated_node_may_vote_once_its_marker_is_durably_replaced(old: Path
     assert state() == (False, True)
     stale_replica.mark_copy(old)
     assert state() == (True, False)
+    (old / "db/ORIGINAL.new").write_text("left by a crash")
     mark_original(old)
     sync_directory(old / "db")
     assert (state(), ORIGINAL_FILE in disks.unsynced(old / "db")) == ((False, True), False)

@@ -30,6 +30,10 @@ async def test_concurrent_reads_share_one_request() -> None:
     assert len(asked) == 1
     reads.complete_round(asked[0], 7)
     assert await asyncio.gather(*waiting) == [7] * 100
+    later = asyncio.create_task(reads.read_index())
+    await turn()
+    reads.complete_round(asked[1], 8)
+    assert await later == 8
 
 
 async def test_later_read_waits_for_next_request() -> None:

@@ -131,7 +131,7 @@ def test_the_highest_term_and_the_furthest_log_of_all_peers_count(order) -> None
     assert (guard.is_complete((5, 11)), guard.is_complete((6, 11))) == (False, True)
 
 
-def test_a_peers_reports_of_removals_add_up() -> None:
+def test_a_peers_reports_of_removals_accumulate() -> None:
     guard = StaleReplicaGuard({2, 3, 4})
     for removed in 3, 4:
         guard.record_response(2, 1, (1, 1), removed={removed})

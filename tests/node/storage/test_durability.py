@@ -1,6 +1,7 @@
 """What a node reports as stored survives a power cut, and a failed sync ends the node."""
 
 import asyncio
+from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -109,6 +110,19 @@ def test_the_mark_durably_keeps_its_group_and_its_highest_version(tmp_path, disk
         mark.advance(8)
 
 
+def test_a_thread_that_waits_for_the_mark_does_not_lower_its_version(store):
+    @contextmanager
+    def overtaken():
+        mark._lock = nullcontext()
+        mark.require_short_logs()
+        yield
+
+    mark = store._mark
+    mark._lock = overtaken()
+    mark.require_segments()
+    assert mark.allows_short_logs
+
+
 @pytest.mark.parametrize(("has_sent", "size"), [(False, 1), (True, 1), (True, SMALL_WORK_BYTES)])
 async def test_writes_are_reported_once_synced_and_only_blocks_wait_for_room(
     store, disks, tmp_path, monkeypatch, has_sent, size
@@ -130,7 +144,8 @@ async def test_writes_are_reported_once_synced_and_only_blocks_wait_for_room(
         put=lambda job, **_: asyncio.get_running_loop().call_soon(job),
         post_callback=lambda callback, *arguments: callback(*arguments),
     )
-    environment, reports = SimpleNamespace(monotonic_s=float, worker=lambda _: worker), []
+    environment, reports = SimpleNamespace(monotonic_s=lambda: 5, worker=lambda _: worker), []
+    asyncio.get_running_loop().set_exception_handler(lambda _, error: reports.append(error))
     persister = persist.Persister(store, Mock(), report, environment)
     store.disk_space.has_room = lambda _: False
     await put(Persist(1, (), HardState(2, 3, 1)))
@@ -139,6 +154,7 @@ async def test_writes_are_reported_once_synced_and_only_blocks_wait_for_room(
     store.disk_space.has_room = lambda _: True
     await put()
     assert (reports[1:], disks.unsynced(tmp_path)) == ([(3, 3, 4)], set())
+    assert persister.pending_fsync_ns == 0
 
 
 async def test_stopping_finishes_the_queued_writes(store):
