@@ -26,6 +26,7 @@ from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.restore import is_restored
 from tallystick_node.backups.used_decisions import UsedDecisions, restored_nodes
 from tallystick_node.consensus.stale_replica import is_copy
+from tallystick_node.epochs.notes import SignedEpoch
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.peers.identity import NodeIdentity
@@ -58,8 +59,17 @@ def test_each_node_durably_gets_the_log_and_waits_for_its_peers(group, disks, is
         assert len([*home.glob("db/epochs/*.epoch")]) == starts[raft_id]
         with group.store(raft_id) as store:
             assert store.recovered.hard_state == HardState(term=1, vote=0, commit=10)
-            is_short = is_archive and raft_id == 3
-            assert (store.short_log_stage is ShortLogStage.PREPARED) == is_short
+            assert store.short_log_stage is ShortLogStage.SUPPORTED
+
+
+def test_a_node_starts_with_a_short_log_once_the_nodes_have_agreed(group):
+    storage = group.back_up(4, is_archive=True).storage
+    note = SignedEpoch.decode(storage.read("signed.json"))
+    storage.write("signed.json", replace(note, allows_short_logs=True).encode())
+    for raft_id, days, stage in (1, 97, ShortLogStage.SUPPORTED), (2, 96, ShortLogStage.AGREED):
+        group.restore(raft_id, days, snapshot=1)
+        with group.store(raft_id) as store:
+            assert store.short_log_stage is stage
 
 
 @pytest.mark.parametrize("name", ["INCARNATION", "db", "genesis.bin"])

@@ -1,27 +1,23 @@
 """Tests the read access rules and authentication directly, without a node."""
 
-from contextlib import nullcontext
+import asyncio
+from contextlib import nullcontext, suppress
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
-
-import asyncio
-from contextlib import suppress
-from unittest.mock import AsyncMock, Mock
 from grpc.aio import AbortError
-from tallystick_node.clients.authentication import Caller
-from tallystick_ledger.signing.read_token import METADATA_KEY
-from tallystick_node.errors import HistoryLostError
-from tallystick_proto.v1.ledger_pb2 import GetKeysRequest
+
 from tallystick_ledger.ids import PrincipalId, PublicKey, SequenceNumber, TimestampNs
 from tallystick_ledger.records import Scope
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.signing.read_token import sign
+from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_ledger.state_rows.registry import KeyRow, KeyStatus
 from tallystick_node.clients import access
 from tallystick_node.clients.access import Reader
-from tallystick_node.clients.authentication import Authenticator
-from tallystick_node.errors import DeniedError, UnauthenticatedError
+from tallystick_node.clients.authentication import Authenticator, Caller
+from tallystick_node.errors import DeniedError, HistoryLostError, UnauthenticatedError
+from tallystick_proto.v1.ledger_pb2 import GetKeysRequest
 
 KEY = PublicKey(b"\x11" * 32)
 ALICE, BOB = (PrincipalId(bytes([each]) * 16) for each in (1, 2))
@@ -138,7 +134,9 @@ def test_lists_and_quotas_need_the_principal_and_a_scope(scope: Scope, principal
         (Scope.READ, asyncio.CancelledError(), None, 0, 0),
     ],
 )
-async def test_authentication_audit_logging_and_errors_of_a_call(scope, error, status, logged, alarms):
+async def test_authentication_audit_logging_and_errors_of_a_call(
+    scope, error, status, logged, alarms
+):
     """Without a scope, the call has no token."""
     method, audit_log, alarm = "/tallystick.v1.Ledger/GetKeys", Mock(), Mock()
     node = Authenticator(

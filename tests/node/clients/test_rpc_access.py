@@ -1,7 +1,5 @@
 """Which keys get data from each RPC about alice, or about the whole ledger."""
 
-from unittest.mock import Mock
-
 import grpc
 import pytest
 import pytest_asyncio
@@ -11,7 +9,6 @@ from tests.node.access_tools import world_in
 from tallystick import Scope, SigningKey
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.clients.access import RULES
-from tallystick_node.errors import DamagedLogError, HistoryLostError
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -121,5 +118,3 @@ async def test_an_auditors_stream_is_logged_before_its_first_response(world, mon
     monkeypatch.setattr(world.node.audit_log, "_has_room", lambda: False)
     with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
         await call(world, "Watch", world.auditor).read()
-
-
