@@ -32,6 +32,7 @@ def test_only_a_periodic_capture_that_may_have_paid_stays_refundable():
     queue.on_failed(first, error := unknown())
     assert queue.periodic == (PeriodicCapture(first, error),)
     queue.on_captured(explicit, 30, RECEIPT)
+    queue.on_failed(explicit, outage())
     assert (queue.total, queue.floor, queue.periodic) == (30, 30, ())
 
 

@@ -3,13 +3,16 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
+from unittest.mock import AsyncMock
 
 import pytest
 from tests.client.conftest import Market
 from tests.client.memory_network import in_memory
+from tests.client.outcomes import outage
 from tests.client.resources.sellers import Shop, small_card
 
-from tallystick import errors, limits
+from tallystick import AsyncClient, errors, limits
+from tallystick.base.rate_card_reader import CardReader
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.holding.sizing import PastCaptures, RollingP95
 from tallystick.prices import Unpriced
@@ -362,3 +365,24 @@ async def test_cached_card_reuses_lines_but_refreshes_its_row(
     assert first.lines is second.lines
     assert not first.row.superseded_from_ns
     assert second.row.superseded_from_ns
+
+
+async def test_either_party_reads_prices_with_its_own_key(market: Market, card, accept) -> None:
+    cluster, options = market.cluster, {"tls": None, "surroundings": market.surroundings}
+    async with (
+        AsyncClient(cluster.endpoints, cluster.genesis, **options) as payer,
+        AsyncClient(cluster.endpoints, cluster.genesis, **options) as payee,
+    ):
+        terms = card.terms("m-small")
+        placed = await payer.holds.reserve(*market.accounts, 100, terms=terms, signer=market.payer)
+        for hold in (placed, await accept(placed.id, client=payee, signer=market.payee)):
+            await hold.observe_usage("output=3")
+            assert hold.observed == 24
+
+
+async def test_priced_usage_is_captured_without_the_card(reserve: Reserve, monkeypatch) -> None:
+    hold = await reserve(1_000)
+    await hold.observe_usage("output=3")
+    monkeypatch.setattr(CardReader, "card_for_model", AsyncMock(side_effect=outage()))
+    await hold.charge_so_far()
+    assert hold.captured == 24
