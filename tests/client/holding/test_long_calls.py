@@ -283,3 +283,23 @@ async def test_an_accepted_hold_charges_the_report_that_it_cuts(place, accept, w
         with pytest.raises(ts.HoldExhausted):
             await hold.observe_usage("output=2", **ESTIMATE)
     assert money() == (16, 0)
+
+
+async def test_the_clients_own_signer_captures_under_a_mandate(market, reserve, money):
+    give = market.client.mandates.give
+    mandate = await give(market.payer_account, market.payee, 1_000, expires_in_s=600)
+    async with reserve(mandate=mandate.id, signer=None, payee=None) as hold:
+        await hold.observe_usage("output=3")
+    assert money() == (24, 0)
+
+
+async def test_a_call_that_is_cancelled_at_its_start_reserves_nothing(
+    provider, place, reserve, money
+):
+    served = provider.holds.serve(await place(), 100, sizing=ts.WorstCase(), ask_payer=None)
+    for call in (served, reserve()):
+        task = asyncio.ensure_future(call)
+        await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.sleep(1)
+        assert money() == (0, 0)

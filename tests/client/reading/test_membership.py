@@ -25,7 +25,6 @@ from tallystick_proto.v1.ledger_pb2 import GetMembersRequest, GetMembersResponse
 __all__ = ["story"]
 
 
-@pytest.mark.thorough
 async def test_refresh_discovers_the_current_membership(story: Story, tmp_path: Path) -> None:
     ledger, file, *_ = story
     tellers = [Teller(raft_id, file.steps) for raft_id in (3, 4, 5)]
@@ -43,7 +42,7 @@ async def test_refresh_discovers_the_current_membership(story: Story, tmp_path: 
         assert sum(teller.asked for teller in tellers) == sum(counts) + 1, "one is asked for news"
         await pool.close()
         # Every node in the profile has since left.
-        pool, members = client_of(ledger.genesis, DEAD, home=tmp_path)
+        pool, members = client_of(ledger.genesis, removed.place, home=tmp_path)
         assert pool.addresses == places
         assert (await members.refresh()) == file.verify(ledger.genesis)
         await pool.close()
@@ -62,7 +61,6 @@ async def test_node_cannot_claim_the_addresses_of_other_nodes(story: Story) -> N
         await pool.close()
 
 
-@pytest.mark.thorough
 async def test_one_node_cannot_hide_a_membership_change(story: Story) -> None:
     ledger, file, *_ = story
     liar, honest = Teller(3), Teller(4, file.steps)
@@ -74,7 +72,6 @@ async def test_one_node_cannot_hide_a_membership_change(story: Story) -> None:
         await pool.close()
 
 
-@pytest.mark.thorough
 async def test_one_node_cannot_make_clients_dial_many_addresses(story: Story) -> None:
     """Otherwise one node could make all clients flood a third party."""
     ledger, file, *_ = story
@@ -170,7 +167,6 @@ async def test_client_follows_a_ca_rotation(tmp_path: Path) -> None:
         await pool.close()
 
 
-@pytest.mark.thorough
 async def test_stale_process_does_not_overwrite_a_newer_members_file(
     story: Story, tmp_path: Path
 ) -> None:

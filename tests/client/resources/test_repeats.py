@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from functools import partial
+from unittest.mock import DEFAULT, patch
 
 import pytest
 from grpc import StatusCode
@@ -15,6 +16,7 @@ from tallystick.building import transfer_batches
 from tallystick.transport.nodes import FIND_RECORDS
 from tallystick.transport.send_window import SendWindow
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
+from tallystick_ledger.codes import Code
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsResponse, KeyedRecord
 
 TOO_MUCH, DOWN = 10**7, StatusCode.UNAVAILABLE
@@ -63,6 +65,7 @@ async def test_only_a_batch_that_is_not_atomic_is_cut(market, pay_many, monkeypa
     await raised(ts.InvalidArgument, pay_many([1] * 8_191, atomic=True))
     await raised(ts.InsufficientFunds, pay_many([8, TOO_MUCH], atomic=True, adaptive=True))
     assert (len(await pay_many([1, 2, 4], adaptive=True)), market.earned) == (3, 7)
+    assert (len(await pay_many([1, 2], atomic=True, adaptive=True)), market.earned) == (1, 10)
 
 
 @pytest.mark.parametrize(
@@ -84,6 +87,10 @@ async def test_an_interrupted_batch_sends_no_more_and_can_be_resolved(
 
 
 async def test_a_batch_is_signed_again_only_for_a_slow_clock(market, pay_many):
+    submitter = market.client._connection.submitter
+    effects = [ts.TooLate(Code.TOO_LATE), DEFAULT]
+    with patch.object(submitter, "begin", wraps=submitter.begin, side_effect=effects):
+        await raised(ts.TooLate, pay_many([8]))
     market.cluster.ledger.state.min_timestamp_ns += 3_600 * 10**9
     assert (statuses(await pay_many([1, 2, 4])), market.earned) == ("PAID PAID PAID", 7)
     await market.client.close()

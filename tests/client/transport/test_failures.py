@@ -501,3 +501,9 @@ async def test_a_call_that_timed_out_while_connecting_is_never_sent(market: Mark
     assert summary(await outcome(pay(market, deadline_s=1))) == "ConnectionFailed"
     await asyncio.sleep(9)
     assert market.earned == 0
+
+
+@in_memory
+async def test_a_bug_after_sending_leaves_the_outcome_unknown(market: Market, monkeypatch) -> None:
+    monkeypatch.setattr(submitter, "apply_response", None)
+    assert (summary(await outcome(pay(market, 5))), market.earned) == ("OutcomeUnknown", 5)
