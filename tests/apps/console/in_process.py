@@ -50,7 +50,7 @@ class Web:
             return Response(visit.error)
 
         monkeypatch.setattr(PageRequest, "render", render)
-        for name in ("REPLAY_S", "STALE_AFTER_S"):
+        for name in ("REPLAY_S", "STALE_AFTER_S", "EXPORT_WAIT_S"):
             monkeypatch.setattr(limits, name, 3_600)
         self.console, self.logins = console, Logins(console.database)
         self.site = Site("", UTC, None, self.logins, console.identify, ALL_PAGES, is_forwarded=True)

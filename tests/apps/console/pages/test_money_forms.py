@@ -182,6 +182,9 @@ async def test_a_call_is_shown_disputed_and_refunded_only_by_its_parties(ledger_
             total,
             closing,
         )
+    assert await listed(staff, "/books.csv", "usage") == ["0.038", "0.10"]
+    books = [*rows_of(staff.response)[0].values()]
+    assert books[:7] == ["acme", "0.00", "10.00", "0.10", "0.011", "0.00", "9.911"]
     web.console.lookup.keys_of = lambda _: {}  # as after a restore of the database
     assert await listed(lead, "/team.csv", "amount") == ["0.043", "0.046"]
 

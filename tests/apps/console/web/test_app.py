@@ -142,7 +142,7 @@ async def test_requests_are_limited_by_login_or_else_by_network(web, monkeypatch
         (None, "::ffff:192.0.2.1", 200),
         (None, "::ffff:192.0.2.2", 200),
     ):
-        assert await (await web.visit(who, address)).post("/public") == status
+        assert await (await web.visit(who, address)).post("/own" if who else "/public") == status
     web.restart(is_forwarded=False)
     assert [await (await web.visit(None, x)).post("/public") for x in "ab"] == [200, 429]
 

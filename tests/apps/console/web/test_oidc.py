@@ -29,6 +29,7 @@ from tallystick_gateway.customers.matching import Person
 from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store import customers, key_changes
 from tallystick_gateway.store.logins import Role
+from tallystick_proto.transport.http_settings import http_settings
 
 __all__ = ["keys", "web"]  # fixtures
 ISSUER = "https://localhost"
@@ -119,8 +120,9 @@ def test_a_token_is_for_this_client_and_flow_and_has_a_current_signature(answers
     ):
         assert claims_of(provider, **changes) is None, changes
     assert claims_of(provider)["sub"] == "1"
-    answers["jwks_uri"] = {"keys": [OTHER_KEY.as_dict(private=False)]}
-    assert claims_of(provider) is None
+    for published in ([OTHER_KEY.as_dict(private=False)], []):
+        answers["jwks_uri"] = {"keys": published}
+        assert claims_of(provider) is None
 
 
 def test_user_info_adds_what_a_token_lacks(answers):
@@ -224,3 +226,10 @@ def test_a_login_still_uses_the_all_proxy_of_requests(monkeypatch):
     monkeypatch.setattr(HTTPAdapter, "send", lambda *_, proxies: select_proxy(ISSUER, proxies))
     adapter, proxy = ProviderSession().get_adapter(ISSUER), "http://localhost:1"
     assert adapter.send(requests.Request("GET", ISSUER), proxies={"all": proxy}) == proxy
+
+
+def test_a_bundle_of_requests_replaces_the_systems_cas():
+    request = requests.Request("GET", ISSUER)
+    pool_for = ProviderSession().get_adapter(ISSUER).build_connection_pool_key_attributes
+    found = [pool_for(request, verify)[1].get("ssl_context") for verify in (True, "ca.pem")]
+    assert found == [http_settings(ISSUER, library="requests").tls, None]

@@ -87,6 +87,15 @@ async def test_a_cached_key_follows_its_expiry_pause_and_end(keys, cache, caller
     assert cache.providers_revision == ProviderStore(keys.database).revision()
 
 
+async def test_a_cached_child_follows_the_terms_of_its_parent_alone(keys, cache, callers):
+    child = keys.make_child(keys.get("copy"), "phone").removeprefix(PREFIX)
+    await cache.poll()
+    assert await callers(child) != [INVALID]
+    keys.restrict("copy", Restrictions(expires_at=NOW_S))
+    await cache.poll()
+    assert await callers(child, "laptop") == [INVALID, "laptop"]
+
+
 async def test_the_named_member_pays_within_the_terms_of_both_keys(keys, authenticator):
     own = {"models": ["a", "b"], "rate_limit": 7, "discount": 100, "expires_at": NOW_S + 1}
     ann = keys.set_terms("ann", own)

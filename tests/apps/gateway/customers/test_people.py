@@ -33,7 +33,7 @@ async def log_in(seller, team, subject="1", **settings):
 
 
 @pytest.mark.asyncio
-async def test_a_persons_keys_pause_until_the_next_login(seller):
+async def test_a_persons_keys_require_a_recent_login_to_authenticate(seller):
     keys, (team, _) = seller.service.keys, await seller.team()
     await seller.service.add(
         team, [NewMember("oidc:1", name="anns-key"), NewMember("bot", name="bot")]

@@ -20,7 +20,7 @@ from tallystick_gateway.store.wanted import Change, Wanted
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_ledger.spec import limits as limit_rules
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.extended]
+pytestmark = pytest.mark.asyncio
 PAST, LATER = 946_684_800, 4_070_908_800
 
 
@@ -48,6 +48,7 @@ def restored(seller, backup, directory) -> Customers:
     return Customers(seller.service.client, ApiKeys(directory), seller.settings)
 
 
+@pytest.mark.extended
 async def test_a_running_gateway_finishes_a_killed_change_revocation_and_closure(
     seller, monkeypatch
 ):
@@ -69,6 +70,7 @@ async def test_a_running_gateway_finishes_a_killed_change_revocation_and_closure
     assert AccountFlags.CLOSED in (await service.account(leaving)).flags
 
 
+@pytest.mark.extended
 async def test_without_unfinished_changes_the_ledger_is_not_asked(seller):
     team, _ = await seller.team()
     await add(seller, team, "bot", total=5)
@@ -79,6 +81,7 @@ async def test_without_unfinished_changes_the_ledger_is_not_asked(seller):
     assert node.reads == reads
 
 
+@pytest.mark.extended
 async def test_a_refused_request_changes_nothing_later(seller, monkeypatch):
     service, (team, _) = seller.service, await seller.team()
     with monkeypatch.context() as patch:
@@ -94,6 +97,7 @@ async def test_a_refused_request_changes_nothing_later(seller, monkeypatch):
     }
 
 
+@pytest.mark.extended
 async def test_a_killed_command_of_an_unmanaged_team_is_listed_and_its_key_is_not_kept(
     seller, monkeypatch
 ):
@@ -114,6 +118,7 @@ async def test_a_killed_command_of_an_unmanaged_team_is_listed_and_its_key_is_no
     assert (await service.limit(team))["total"].amount == 30
 
 
+@pytest.mark.extended
 async def test_a_page_shows_the_budget_of_the_chain_that_pays(seller):
     service, (team, _) = seller.service, await seller.team()
     for name, total in (("bot", 50), ("other", 2)):
@@ -127,6 +132,7 @@ async def test_a_page_shows_the_budget_of_the_chain_that_pays(seller):
     assert [found[name].budget["total"].amount for name in ("bot", "other")] == [7, 2]
 
 
+@pytest.mark.extended
 async def test_both_ways_to_remove_a_member_outlast_a_restore_of_the_database(seller, tmp_path):
     service, (team, _) = seller.service, await seller.team()
     secrets = [await add(seller, team, name) for name in ("revoked", "removed", "kept")]
@@ -141,6 +147,7 @@ async def test_both_ways_to_remove_a_member_outlast_a_restore_of_the_database(se
         assert active == {"*", "kept"}
 
 
+@pytest.mark.extended
 async def test_an_export_repeats_every_narrowing_and_no_widening(seller, tmp_path):
     service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
     for name in ("webui", "intern", "contractor", "freed", "undone"):
@@ -174,6 +181,7 @@ async def test_an_export_repeats_every_narrowing_and_no_widening(seller, tmp_pat
 
 @pytest.mark.parametrize(("in_force", "expected"), [(100, 20), (10, 10)])
 @pytest.mark.parametrize("during_a_plan", [False, True])
+@pytest.mark.extended
 async def test_an_export_is_compared_with_the_ledger(
     seller, tmp_path, monkeypatch, in_force, expected, during_a_plan
 ):
@@ -203,6 +211,7 @@ async def test_an_export_is_compared_with_the_ledger(
     assert len(audit_log.latest(old.database, audit_log.LOST_CHANGE, 9)) == 2
 
 
+@pytest.mark.extended
 async def test_a_leads_change_does_not_cancel_the_sellers_in_an_export(seller, tmp_path):
     service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
     await add(seller, team, "bot")
@@ -235,6 +244,7 @@ async def test_a_return_that_is_refused_at_the_last_moment_keeps_no_budget(selle
 
 
 @pytest.mark.parametrize(("lost", "expected"), [("a lowering", 2), ("key and budget", 90)])
+@pytest.mark.extended
 async def test_a_refused_return_widens_no_lost_budget(seller, monkeypatch, lost, expected):
     def refuse(*_):
         raise NotFound("The API key acme is no longer valid.")
@@ -257,6 +267,7 @@ async def test_a_refused_return_widens_no_lost_budget(seller, monkeypatch, lost,
     assert (await seller.members(team))["bot"].budget["total"].amount == expected
 
 
+@pytest.mark.extended
 async def test_the_sellers_change_cancels_a_leads_in_an_export(seller, tmp_path):
     service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
     await add(seller, team, "bot")
@@ -270,6 +281,7 @@ async def test_the_sellers_change_cancels_a_leads_in_an_export(seller, tmp_path)
     assert old.keys.get("bot").expires_at == keys.get("bot").expires_at == LATER + 1
 
 
+@pytest.mark.extended
 async def test_an_export_does_not_end_a_spend_key_that_its_owner_kept(seller, tmp_path):
     files, service = [], seller.service
     await service.create(CustomerDetails("own", limit={"total": 50}), None, files.append)
@@ -295,6 +307,7 @@ async def test_a_change_with_an_unknown_outcome_is_finished(seller, monkeypatch)
     assert (await seller.members(team))["bot"].budget["total"].amount == 2
 
 
+@pytest.mark.extended
 async def test_a_killed_change_that_no_key_can_read_is_listed(seller, monkeypatch):
     files, service = [], seller.service
     team, _ = await service.create(CustomerDetails("own", limit={"total": 50}), None, files.append)
@@ -308,6 +321,7 @@ async def test_a_killed_change_that_no_key_can_read_is_listed(seller, monkeypatc
     assert alert.text("problem") == "Its owner must set its limit again: total 0.002."
 
 
+@pytest.mark.extended
 async def test_an_expired_key_can_be_created_again_unless_that_would_revive_its_copy(seller):
     service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
     for name in ("alone", "copied"):
@@ -322,6 +336,7 @@ async def test_an_expired_key_can_be_created_again_unless_that_would_revive_its_
     assert "copied can make no call" in key_warnings.after_adding(keys, "copied")
 
 
+@pytest.mark.extended
 async def test_a_change_warns_of_the_other_keys_that_it_reaches(seller):
     keys = seller.service.keys
     team, _ = await seller.team(restrictions=Restrictions(models=["a"]))
@@ -337,6 +352,7 @@ async def test_a_change_warns_of_the_other_keys_that_it_reaches(seller):
     assert warning("acme", models=["b"]).startswith("next can make no call, because the lists")
 
 
+@pytest.mark.extended
 async def test_the_fast_path_of_a_key_lookup_agrees_with_the_general_path(seller):
     service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
     for name in ("bot", "gone"):

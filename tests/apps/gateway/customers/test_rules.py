@@ -1,4 +1,4 @@
-"""Who may change which key, which keys may act for members, and which may get a discount."""
+"""Who may change which key, and the other rules for customers that need no ledger."""
 
 from contextlib import nullcontext
 from dataclasses import replace
@@ -11,16 +11,17 @@ from tests.apps.gateway.store.sample_teams import (
     set_time,
     settings_of,
 )
-from tests.apps.gateway.store.samples import ROUTE
+from tests.apps.gateway.store.samples import PAYER, ROUTE
 
 from tallystick import InvalidArgument
 from tallystick_gateway import Restrictions
-from tallystick_gateway.customers import acting, removal, rules
+from tallystick_gateway.customers import acting, removal, rules, sign_up
 from tallystick_gateway.customers.discounts import read_discount
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.customers.teams import Teams
-from tallystick_gateway.errors import Rejected
-from tallystick_gateway.store import customer_leases, key_rows, members
+from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.store import customer_leases, customers, key_rows, members, sign_ups
 
 __all__ = ["keys"]  # a fixture
 
@@ -127,3 +128,32 @@ def test_a_customers_lease_lasts_20_seconds_from_its_holders_last_extension(keys
     for time_s, free in ((20, "c"), (25, "a"), (26, "b")):
         set_time(keys, time_s)
         assert [x for x in "abc" if customer_leases.acquire(database, x, "next")] == [free]
+
+
+async def test_an_invited_customer_gets_its_terms_and_not_anothers_name(keys):
+    invite, used = Customers(None, keys, settings_of(keys)).create_invited, []
+    details = CustomerDetails("new", restrictions=Restrictions(rate_limit=3))
+    keys.revoke("rival")
+    with pytest.raises(NameTaken):
+        await invite(replace(details, name="rival"), PAYER, "ab", lambda: used.append("rival"))
+    assert keys.payer(await invite(details, PAYER, "ab", lambda: used.append("new")))[0] == "new"
+    team = customers.get(keys.database, "new")
+    assert (team.team_key, keys.get("new").rate_limit, used) == ("ab", 3, ["new"])
+
+
+def test_a_sign_up_holds_its_code_and_gets_no_name_that_grants_something(keys):
+    oidc = {"issuer": "https://login.test", "client_id": "shop", "teams": {"planned": {}}}
+    service = Customers(None, keys, settings_of(keys, register_key="k", console={"oidc": oidc}))
+    sign_ups.allow(keys.database, ["invitations"])
+    _, code = sign_ups.invite(keys.database, "", 1)
+    keys.revoke("ben")
+    for time_s, name, is_held in (
+        (0, "Planned!", False),
+        (0, "ben", False),
+        (0, "new", True),
+        (59, "new", False),
+        (60, "new", True),
+    ):
+        set_time(keys, time_s)
+        with nullcontext() if is_held else pytest.raises(Rejected):
+            sign_up._hold(service, code, CustomerDetails(name))

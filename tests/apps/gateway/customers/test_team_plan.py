@@ -176,3 +176,30 @@ def test_a_missing_mandate_is_listed_only_if_it_is_lost(cursor, expected):
 def test_a_removed_members_change_that_no_key_can_read_is_listed(cursor, expected):
     result = planned(ann(cursor, removed_at=1), replace(ledger(), keys={}), UNMANAGED)
     assert problems(result) == expected
+
+
+@pytest.mark.parametrize(
+    ("team", "chain", "limit", "is_moved"),
+    [
+        (MANAGED, [SPENDER], {}, True),
+        (UNMANAGED, [SPENDER], {}, False),
+        (UNMANAGED, [SPENDER], {"total": 9}, True),
+        (UNMANAGED, [SPENDER, OTHER], {"total": 9}, False),
+    ],
+)
+def test_a_key_moves_under_the_team_unless_its_owner_chose_otherwise(team, chain, limit, is_moved):
+    rows, means = ledger(*chain, chain=chain), Means(bytes(32), Signer(OWNER, ID))
+    result = plan(team, [ann()], rows, Restores(5, {0: 100}), means, Request(limit=limit))
+    move = key_records.delegate(SPENDER.public_key, PARENT.public_key)
+    assert any(move in step.records for step in result.steps) == is_moved
+
+
+def test_a_member_whose_key_and_budget_are_lost_does_not_return_without_a_budget():
+    result = planned(ann(LOST), ledger(), request=Request(joining={"ann"}), restored_at=7)
+    assert (result.steps, problems(result)) == ([], ["STOPPED"])
+
+
+def test_a_retired_key_that_a_restore_has_revived_ends_again():
+    removed = ann(removed_at=2).with_wanted(replace(wanted(LOST), is_retired=True))
+    (step,) = planned(removed, ledger(SPENDER, chain=[SPENDER]), UNMANAGED).steps
+    assert step.signer.public_key == SPENDER.public_key

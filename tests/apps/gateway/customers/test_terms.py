@@ -301,6 +301,19 @@ async def test_reused_name_changes_no_other_keys_history(seller):
     assert await service.limit(team) == {}
 
 
+async def test_a_key_for_an_account_needs_its_owner_and_has_its_budget(seller):
+    service, market = seller.service, seller.place.market
+    issue = partial(enrolment.add_to_account, service.client, service.keys, market.payer_account)
+    new = NewMember("", {"total": 500}, "bot", restrictions=Restrictions(rate_limit=3))
+    with pytest.raises(LookupError):
+        await issue(market.payee, new, "UTC")
+    await issue(market.payer, new, "UTC")
+    team = await service.customer("ann")
+    await service.change(team, "bot", {}, Restrictions(models=["a"]))
+    bot = (await seller.members(team))["bot"]
+    assert (bot.budget["total"].amount, bot.key.rate_limit, bot.key.models) == (500, 3, ("a",))
+
+
 async def test_member_cannot_get_another_principals_spend_key(seller):
     team, _ = await unmanaged(seller, monthly=5_000)
     foreign = seller.service.keys.payer_of("ann").signer

@@ -48,6 +48,15 @@ def test_keys_end_again(keys):
     ]
 
 
+def test_a_secret_from_after_the_restore_is_not_rotated_again(keys):
+    with undone(keys):
+        keys.rotate("ann")
+        exported = [*audit_log.entries(keys.database)]
+    secret = keys.rotate("ann")
+    revocations.repeat(keys, exported)
+    assert keys.payer(secret)
+
+
 def test_tokens_logins_codes_invitations_and_payments_end_again(keys):
     database = keys.database
     tokens, logins, codes = AdminTokens(database), Logins(database), RedemptionCodes(database)
