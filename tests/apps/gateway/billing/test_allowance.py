@@ -3,9 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from tests.apps.gateway.billing.worker import used
 from tests.client.fake_node import OPERATOR
 
 from tallystick import ConnectionFailed, LimitOf, LimitWindow
+from tallystick_gateway.billing.allowances import Allowances
 from tallystick_gateway.billing.grants import Funds, _Offer, read_grants
 from tallystick_gateway.billing.payer import UNLIMITED, Payee, read_allowance
 
@@ -46,6 +48,7 @@ async def test_a_mandate_pays_only_its_provider_up_to_its_rest(worker):
     payer, own = await worker.mandated(500, cap_each=450), worker.own
     await worker.reserve(100, payer)
     assert [x[:2] for x in (await allowance(worker, payer)).bounds] == [(400, 500), (450, 450)]
+    assert (await allowance(worker, payer)).with_grants(()).amount == 400
     assert await allowance(worker, replace(payer, mandates=())) is None
     a, b = (Payee(b"", replace(own.signer, principal=x * 16), is_own=False) for x in (b"a", b"b"))
     both = replace(payer, mandate=b"own", mandates=((b"a" * 16, b"to a"),))
@@ -101,3 +104,18 @@ def test_a_grant_adds_its_ratio_up_to_its_cap_and_its_funds(ratio, cap, left, la
 def test_a_hold_is_rounded_up_only_if_that_covers_it():
     halves = (_Offer(500_000, 50, 50),) * 2
     assert [Funds(x, halves).round_up(y) for x, y in ((0, 7), (1, 7), (0, 101))] == [8, 7, 101]
+
+
+async def test_a_known_allowance_follows_the_holds_and_charges_of_its_account(worker):
+    cache, payers = (
+        Allowances(worker.client, worker.holds),
+        [await worker.mandated(500), worker.payer],
+    )
+    known = [cache.of(each, worker.own) for each in payers]
+    hold = await known[0].count(worker.reserve(100, payers[0]), 100)
+    for each, payer in zip(known, payers, strict=True):
+        await cache.refresh(each, payer, worker.own)
+    assert [each.for_call((), 0).rest for each in known] == [400, 999_900]
+    await hold.settle(used("input=30"))
+    await known[1].count(worker.reserve(7), 7)
+    assert [each.for_call((), 0).rest for each in known] == [440, 999_933]

@@ -186,6 +186,7 @@ async def test_only_a_closed_hold_with_a_capture_counts_as_charged(worker):
         await capture(worker, each)
     assert [await past.was_captured(x.id, x.payee) for x in holds] == [False, False, True, True]
     await prune(worker)
+    assert not await past.was_captured(released.id, worker.own)
     for each in (running := await worker.reserve(), charged[1]):  # a search must leave these out
         each.record(USED)
     assert [await past.was_captured(x.id, x.payee) for x in charged] == [True, True]

@@ -100,9 +100,10 @@ async def test_a_replaced_card_gives_way_to_a_quote_or_to_an_accepted_card(worke
 
 async def test_length_bands_never_give_way_to_a_quote(worker):
     banded = await worker.upstream({"prices": PRICES | {"input_above_9": "3000"}})
-    old = (await worker.publish(PER_TOKEN | {"input_above_9": 3})).card
+    old = (await worker.publish(PER_TOKEN | {"input_above_9": 3, "output_above_9": 8})).card
     lost = replace(old, row=replace(old.row, card=b"c" * 16))
     banded.provider.quotes.use_cards([lost], ())
+    assert banded.banded_pricing().maximum(10, 0) == 30
     assert await refusal(worker.call(worker.plan(banded))) == "no_price"
     with pytest.raises((LookupError, ValueError)):
         banded.provider.quotes.pricing(banded.prices, worker.payer.principal)
@@ -169,3 +170,10 @@ async def test_a_key_keeps_to_its_models_providers_regions_and_rate_limits(worke
     assert await refusal(route(max_price="output=7999")) == "no_matching_provider"
     assert await refusal(route(rate_limit=1)) == "rate_limit_exceeded"
     assert await refusal(route(front_end=Mock(rate_limit=1))) == "rate_limit_exceeded"
+
+
+async def test_a_prompt_that_is_too_large_to_encode_keeps_to_the_input_limit(worker, monkeypatch):
+    monkeypatch.setattr("tallystick_gateway.limits.MAX_ENCODED_BYTES", 99)
+    upstream = await worker.upstream({"max_input": 500}, tokenizer=Mock())
+    plan = worker.plan(upstream, messages=[{"role": "user", "content": "a " * 501}])
+    assert await refusal(worker.call(plan)) == "context_length_exceeded"

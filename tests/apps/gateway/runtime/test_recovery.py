@@ -15,6 +15,7 @@ from tallystick import ArchiveUnavailable, CaptureSource, ConfigurationError, Ho
 from tallystick_gateway import Gateway
 from tallystick_gateway.billing import hold_journal, past_captures
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
+from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.billing.pricing import pricing_from_card
 from tallystick_gateway.errors import JournalFull
 
@@ -351,3 +352,13 @@ async def test_the_search_ends_at_the_last_possible_capture_or_at_lost_history(
     monkeypatch.setattr(past_captures, "_PAGE_RECORDS", 1)
     assert await is_listed_as_uncharged(place, made, caplog)
     assert (len(requests), "could not be ruled out" in caplog.text) == (pages, is_lost)
+
+
+async def test_the_search_for_past_captures_lasts_as_long_as_the_longest_hold(place):
+    long, _ = await journaled_hold(place, 7_000), await journaled_hold(place)
+    await pass_hours(place, 2)
+    await capture(place, long)
+    await pass_hours(place, 2)
+    market = place.market
+    past = past_captures.PastCaptures(market.client, Journal(place.directory / "journal"))
+    assert await past.was_captured(long, Payee(market.payee_account, market.payee))
