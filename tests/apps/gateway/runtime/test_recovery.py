@@ -96,6 +96,7 @@ def test_full_disk_leaves_no_partial_journal_line(
         journal.add(HOLDS[0], OpenHold(1, "ab"))
     assert not journal.is_writable()
     monkeypatch.setattr(os, "write", lambda file, data: write(file, data[:20]))
+    journal.add(HOLDS[1], OpenHold(2))
     assert journal.is_writable()
     journal.add(HOLDS[1], OpenHold(2, "ab"))
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(2, "ab")}
