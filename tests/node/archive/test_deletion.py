@@ -1,28 +1,32 @@
 """A node signs, deletes or replaces its log only after reading the archive's copy back."""
 
 import shutil
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 from tallystick_core import Kernel
 from tests.differential.builders import raw
+from tests.ledger.governance import membership_history as members
 from tests.node.archive_tools import recorded_book, write_archive
 from tests.node.store_tools import OWNER, append, entry, new_store, reopen
 
 from tallystick_ledger.errors import ProofError
-from tallystick_ledger.governance.members_file import MembersFile
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.applying.replay import rebuild_state
 from tallystick_node.archive.deletion import BaseMove, tidy
-from tallystick_node.archive.install import Staged, install
+from tallystick_node.archive.install import Staged, install, may_join
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog, attach
 from tallystick_node.archive.signing import EpochMismatchError, EpochSigner
 from tallystick_node.backups.restore import write_restored_log
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.notes import RESTORED_RUNS
+from tallystick_node.epochs.signed_chain import SignedChain
 from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import HardState, LogEntry, Store
@@ -200,3 +204,17 @@ async def test_a_restored_node_replays_its_committed_log_without_the_archive(nod
         len(archive.blocks),
         archive.payments[-1] + 13,
     )
+
+
+def test_a_members_file_that_ends_before_the_invitation_revives_no_retired_keys(monkeypatch):
+    history = History.from_genesis(members.Ledger().genesis)
+    signed = SimpleNamespace(tree_size=9, signers=lambda _: {1, 2}, is_unanimous=lambda _: True)
+    note = SignedChain(signed, (), None, history, None)
+    identity = SimpleNamespace(genesis=history.genesis, nodes=b"")
+    invited = replace(history.newest, number=4)
+    monkeypatch.setattr(Membership, "from_rows", lambda *_: invited)
+    assert may_join(note, identity)
+    rotated = replace(invited.members[2], cosigner_key=bytes(32))
+    invited = replace(invited, members={**invited.members, 2: rotated})
+    with pytest.raises(ProofError, match="ends at membership 0, but this node joined at 4"):
+        may_join(note, identity)

@@ -10,12 +10,9 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from tests.ledger.governance import membership_history as members
 from tests.node.archive_tools import days_of_log, write_archive
 from tests.node.store_tools import append, new_store, reopen, write_index
 
-from tallystick_ledger.errors import ProofError
-from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs import merkle_tiles
 from tallystick_ledger.records import Kind
 from tallystick_ledger.time_zones import DAY_NS
@@ -23,7 +20,6 @@ from tallystick_node import limits
 from tallystick_node.applying.applied_rows import AppliedBlock, read_block
 from tallystick_node.applying.replay import rebuild_state
 from tallystick_node.applying.segment_writer import SegmentBuilder
-from tallystick_node.archive import install
 from tallystick_node.archive.deletion import tidy
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog, attach
@@ -345,17 +341,3 @@ async def test_a_hanging_archive_takes_few_threads_and_delays_no_other_read(monk
         pool.close()
     finally:
         hanging.set()
-
-
-def test_a_members_file_that_ends_before_the_invitation_revives_no_retired_keys(monkeypatch):
-    history = History.from_genesis(members.Ledger().genesis)
-    signed = SimpleNamespace(tree_size=9, signers=lambda _: {1, 2}, is_unanimous=lambda _: True)
-    note = install.SignedChain(signed, (), None, history, None)
-    identity = SimpleNamespace(genesis=history.genesis, nodes=b"")
-    invited = replace(history.newest, number=4)
-    monkeypatch.setattr(install.Membership, "from_rows", lambda *_: invited)
-    assert install.may_join(note, identity)
-    rotated = replace(invited.members[2], cosigner_key=bytes(32))
-    invited = replace(invited, members={**invited.members, 2: rotated})
-    with pytest.raises(ProofError, match="ends at membership 0, but this node joined at 4"):
-        install.may_join(note, identity)

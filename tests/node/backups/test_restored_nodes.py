@@ -260,3 +260,16 @@ def test_a_restore_does_not_follow_an_earlier_decision_without_a_quorum(group):
     backup.write_restorations([first, sign(beyond, group.genesis, OPERATORS[0])])
     with pytest.raises(BackupError, match="cannot use RESTORED"):
         restore(group)
+
+
+@pytest.mark.parametrize("size", [2, 3])
+def test_a_second_restore_gets_a_decision_of_its_own(group, size):
+    group.back_up(2)
+    group.decisions = restore(group, group.keys(1)).plan.decisions
+    backup = group.back_up(size)
+    shutil.rmtree(group.home(1))
+    with pytest.raises(InvalidArgument):
+        restore(group, group.keys(1), by=None)
+    restore(group, group.keys(1))
+    second = Restoration.parse(backup.restorations[1].text)
+    assert (second.size, second.before) == (size, hash_of(*group.decisions))

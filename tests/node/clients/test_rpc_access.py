@@ -1,5 +1,7 @@
 """Which keys get data from each RPC about alice, or about the whole ledger."""
 
+from functools import partial
+
 import grpc
 import pytest
 import pytest_asyncio
@@ -118,3 +120,13 @@ async def test_an_auditors_stream_is_logged_before_its_first_response(world, mon
     monkeypatch.setattr(world.node.audit_log, "_has_room", lambda: False)
     with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
         await call(world, "Watch", world.auditor).read()
+
+
+@pytest.mark.parametrize("oldest_first", [False, True])
+async def test_pages_of_history_neither_skip_nor_repeat_a_record(world, oldest_first):
+    ask = partial(call, world, "ListRecords", world.alice.owner.key, oldest_first=oldest_first)
+    pages = [await ask(page_size=1).read()]
+    while pages[-1].page_token and len(pages) < 20:
+        pages.append(await ask(page_size=1, page_token=pages[-1].page_token).read())
+    assert len(pages) > 2
+    assert b"".join(each.records for each in pages) == (await ask().read()).records

@@ -227,5 +227,8 @@ def test_a_recovery_from_before_the_restore_does_not_admit_an_absent_node(layout
     key, nodes = layout.operator_key, NodeList(frozenset({2, 3}), frozenset({1}))
     absent = replace(identity, restorations=(sign_term(decision(identity, key), nodes, key),))
     check_not_absent(absent, recovery(DECIDED + 1))
-    with pytest.raises(WrongStoreError, match="was absent"):
-        check_not_absent(absent, recovery(DECIDED - 1))
+    for stored in None, recovery(DECIDED - 1):
+        with pytest.raises(WrongStoreError, match="was absent"):
+            check_not_absent(absent, stored)
+    peers = [replace(absent, raft_id=each).absent_peers for each in (2, 4)]
+    assert peers == [{1}, set()]

@@ -68,7 +68,6 @@ def read_all(store: Store) -> list[LogEntry]:
     return found
 
 
-@pytest.mark.usefixtures("each_database")
 def test_sealed_entries_are_read_like_others(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9, 10, 24)

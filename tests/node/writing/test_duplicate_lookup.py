@@ -171,3 +171,13 @@ async def test_a_late_resend_gets_the_result_of_the_same_envelope_only(tmp_path:
     same, other = await lookup.by_header([envelope(2), envelope(2, b"x" * 16)])
     lookup.close()
     assert (same.first_sequence, other) == (2, Code.TOO_LATE)
+
+
+async def test_an_unknown_key_is_not_rejected_while_the_index_is_behind(past: Past) -> None:
+    """The key may have signed an executed envelope, and have been evicted since."""
+    own = past.world.traffic.ledger_id, new_envelope_id(1, b"i" * 10), SECOND_NS
+    late = seal(members.NODES[1].cosigner, *own, Tick().encode(b"n" * 16))
+    size = past.world.kernel.status().tree_size
+    for indexed, code in (size - 1, Code.OVERLOADED), (size, Code.UNKNOWN_SIGNER):
+        past.store.tree_leaf_count = lambda indexed=indexed: indexed
+        assert await past.duplicate_lookup.by_header([late]) == [code]
