@@ -174,10 +174,10 @@ class NodeArchive:
         self, history: Callable[[], History], members: Callable[[], Membership]
     ) -> None:
         self._replica.short_logs.advance()  # a single node gets no probe responses
-        if self._prefetcher.is_needed:
-            await self._run(lambda: self._store.write_lost_ranges(self._read_lost_ranges()))
         is_healthy = False
         with self._reporting():  # a node that is far behind needs the snapshot in any case
+            if self._prefetcher.is_needed:
+                await self._run(lambda: self._store.write_lost_ranges(self._read_lost_ranges()))
             await self._run(partial(self._sign, self._reads.applied_index))
             is_healthy = True
         if self._replica.needs_deleted_log:

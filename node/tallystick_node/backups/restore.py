@@ -31,6 +31,7 @@ from typing import Final
 
 from tallystick_core import Applied, block_header
 
+from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import encode_all, lineage, parse_all
 from tallystick_ledger.proofs import checkpoints
@@ -45,7 +46,7 @@ from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, blocks_from
 from tallystick_node.backups.used_decisions import UsedDecisions
 from tallystick_node.backups.writer import BackupWriter
-from tallystick_node.config import ArchiveSettings, NodeConfig
+from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
 from tallystick_node.epochs.notes import RESTORED_RUNS, parse_members
@@ -138,7 +139,7 @@ def restore_node(
         replace_file(directory / file_name(backup.genesis.ledger_id), members.encode().encode())
     identity = NodeIdentity.with_incarnation(directory, raft_id, incarnation)
     config = NodeConfig.load(directory)
-    log = _log_before_snapshot(config, backup, snapshot)
+    log, is_short = _log_before_snapshot(config, backup, snapshot, members, restorations)
     start = log.base.number if log else 0
     with (
         closing(_open_unfinished_store(directory, identity, log)) as store,
@@ -147,7 +148,7 @@ def restore_node(
         if log is not None:
             staged = Staged(log, members)
             staged.download(on_downloaded, lambda: None)
-            if config.archive and _copied_days(config.archive, backup) < CORRECTABLE_LOG_DAYS:
+            if is_short:
                 store.advance_short_log_stage(ShortLogStage.AGREED)
             install(store, staged)
             store.old = log
@@ -210,10 +211,19 @@ def _open_unfinished_store(
     return Store.open(path, identity)
 
 
-def _log_before_snapshot(config: NodeConfig, backup: Backup, snapshot: int) -> ArchivedLog | None:
-    """Returns the backup's log up to a snapshot, or None if the node starts at the genesis."""
+def _log_before_snapshot(
+    config: NodeConfig,
+    backup: Backup,
+    snapshot: int,
+    members: MembersFile,
+    restorations: Sequence[Note],
+) -> tuple[ArchivedLog | None, bool]:
+    """Returns the backup's log up to a snapshot, and whether the node keeps a short log.
+
+    The log is None if the node starts at the genesis.
+    """
     if config.archive is None or not snapshot:
-        return None
+        return None, False
     summaries, source = backup.epochs.summaries[:snapshot], backup.storage
     archive = open_location(config.archive.url, config.directory)
     if not any(_has_file(archive, backup.epochs.path(x)[0]) for x in range(snapshot, 0, -1)):
@@ -223,14 +233,19 @@ def _log_before_snapshot(config: NodeConfig, backup: Backup, snapshot: int) -> A
             f"{source}, or pass --full"
         )
     files = EpochFiles(config.directory / DATABASE_DIRECTORY, lambda: source, always_waits=True)
-    keep_days = _copied_days(config.archive, backup)
+    is_agreed = _allows_short_logs(backup, members, restorations)
+    keep_days = kept_days(config.archive.keep_days, is_agreed=is_agreed)
     first = first_copied_epoch(source, summaries, keep_days, time.time_ns())
-    return ArchivedLog.ending_with(files, summaries, first, RESTORED_RUNS, is_restored=True)
+    log = ArchivedLog.ending_with(files, summaries, first, RESTORED_RUNS, is_restored=True)
+    return log, keep_days < CORRECTABLE_LOG_DAYS
 
 
-def _copied_days(settings: ArchiveSettings, backup: Backup) -> int:
-    is_agreed = any(note.allows_short_logs for note in stored_notes(backup.storage, ()))
-    return kept_days(settings.keep_days, is_agreed=is_agreed)
+def _allows_short_logs(backup: Backup, members: MembersFile, restorations: Sequence[Note]) -> bool:
+    for note in stored_notes(backup.storage, ()):
+        with suppress(ProofError):
+            note.verify(History.kept(members), restorations, backup.contents.tree.size)
+            return note.allows_short_logs
+    return False
 
 
 def _has_file(storage: Storage, path: str) -> bool:

@@ -1,5 +1,7 @@
 """The index of accounts, and the rounds' work, on a log of 70 epochs."""
 
+from unittest.mock import Mock
+
 import pytest
 from tallystick_core import HistorySearch
 from tests.node.archive_tools import recorded_book, write_archive
@@ -8,7 +10,7 @@ from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
 from tallystick_node.archive.copy_checks import CopyChecks
 from tallystick_node.archive.local_files import EpochFiles
-from tallystick_node.archive.node_archive import time_share
+from tallystick_node.archive.node_archive import NodeArchive, time_share
 from tallystick_node.archive.old_log import _ALL_RECORDS, ArchivedLog
 from tallystick_node.epochs import table_file
 from tallystick_node.epochs.notes import RESTORED_RUNS
@@ -125,3 +127,16 @@ def test_rounds_look_for_a_few_copies_each_and_replace_a_missing_one(tmp_path, m
 
 def test_the_share_of_time_rises_with_the_lag():
     assert [*map(time_share, (0, 2**21, 2**22, 2**30))] == [0.3, 0.3, 0.6, 0.9]
+
+
+@pytest.mark.parametrize("step", ["_read_lost_ranges", "_sign"])
+async def test_a_round_with_a_failed_step_stages_a_snapshot_but_deletes_nothing(tmp_path, step):
+    archive = NodeArchive(Mock(directory=tmp_path), Mock(), Mock(), Mock(), Mock())
+    for name in "_store", "_read_lost_ranges", "_sign", "_stage", "_read_note", "_prepare_move":
+        setattr(archive, name, Mock())
+    getattr(archive, step).side_effect = ArchiveUnavailableError("it is damaged")
+    archive.connect(replica := Mock(needs_deleted_log=True), Mock(), Mock(is_needed=True))
+    await archive._round(Mock(), Mock())
+    replica.alarm.assert_called_once()
+    archive._stage.assert_called_once()
+    archive._prepare_move.assert_not_called()
