@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
+import pytest
 from tests.client.memory_ledger import only_in_memory
 
 from tallystick import (
@@ -232,3 +233,12 @@ async def test_the_cancel_limit_refills_and_exempts_a_payment_in_doubt(scene, mo
         await worker.run()
         assert (await scene.ended(paid)).amount == 1
         assert await refusal_count(scene.north, scene.pool) == 0
+
+
+async def test_the_arrival_estimate_is_a_moving_average_of_delivery_times(scene, monkeypatch):
+    async with scene.route() as route:
+        worker = Worker(route, Mock())
+        monkeypatch.setattr("tallystick_bridge.payment_worker.time", Mock(monotonic=lambda: 10**7))
+        for took_s, average_s in (5, 5), (15, 7), (2, 6):
+            worker._record_delivery([Mock(seen_s=10**7 - took_s, cause=None)])
+            assert route.arrival_s == pytest.approx(average_s)

@@ -293,3 +293,11 @@ def test_only_the_sums_grow_with_age(tmp_path):
                 assert sum(each.stat().st_size for each in tmp_path.iterdir()) < 250 * 10_000
                 sizes.append(sum(row[0] not in _sums.SLIM_SUMS for row in kept.rows()))
     assert sizes[1] < 1.01 * sizes[0]
+
+
+def test_a_file_east_of_utc_that_has_deleted_nothing_opens_again(tmp_path):
+    path, retention = tmp_path / "cache", replace(KEPT, zone="Europe/Berlin")
+    with slim(half_a_year()[:5], path, retention) as kept:
+        state = kept.followed(SHOP)
+    with SlimProjection(path, LEDGER, retention) as kept:
+        assert kept.followed(SHOP) == state

@@ -57,6 +57,17 @@ async def test_later_read_waits_for_next_request() -> None:
     assert await late == 9
 
 
+async def test_answered_request_leaves_no_timer() -> None:
+    asked: list[bytes] = []
+    reads = ReadBatcher(asked.append)
+    waiting = asyncio.create_task(reads.read_index())
+    await turn()
+    timer = reads._retry
+    assert timer is not None
+    reads.complete_round(asked[0], 7)
+    assert (await waiting, timer.cancelled()) == (7, True)
+
+
 async def test_lost_request_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "READ_INDEX_RETRY_S", 0.001)
     asked: list[bytes] = []

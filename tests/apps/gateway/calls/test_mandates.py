@@ -5,7 +5,7 @@ import logging
 import time
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from tests.apps.gateway.prepared_database import copy_empty_database
@@ -13,6 +13,7 @@ from tests.apps.gateway.prepared_database import copy_empty_database
 from tallystick import (
     Code,
     ConfigurationError,
+    ConnectionFailed,
     Kind,
     MandateRow,
     ProtocolError,
@@ -164,6 +165,13 @@ async def test_all_mandates_are_listed_only_if_the_node_cannot_search(is_old_nod
         given.append(mandate(number, payer_account=b"a" * 16))
         found = await received.read(client, payee, b"a" * 16, time.monotonic())
         assert (found, None in asked) == (given[1:], is_old_node)
+
+
+async def test_a_failed_listing_fails_the_read():
+    answers = ProtocolError("no such list"), ConnectionFailed("It is down."), MagicMock()
+    client = Mock(rows=Mock(side_effect=answers, get=AsyncMock(return_value=[])))
+    with pytest.raises(ConnectionFailed):
+        await _ReceivedMandates().read(client, Mock(), b"a" * 16, time.monotonic())
 
 
 END_NS = 10 * DAY_NS

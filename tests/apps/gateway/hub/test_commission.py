@@ -48,6 +48,7 @@ async def test_what_a_providers_account_cannot_pay_is_in_arrears(worker, fees):
     await worker.reserve(100)
     worker.pass_time(80)
     assert await collected(2_000_000, 0) == (999_900, 800_100)
+    assert await collected(2_000_000, 999_900) == (0, 800_100)  # nothing is available
     await worker.client.units.issue(worker.market.unit, account, 50)
     await worker.client.accounts.freeze(account)
     assert await collected(2_000_000, 999_900) == (0, 800_100)

@@ -1,10 +1,12 @@
 """Gateway startup with a journal, with open holds, and with neither."""
 
 import asyncio
+import fcntl
 import os
 import shutil
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -135,6 +137,25 @@ def test_journal_keeps_working_if_compaction_runs_out_of_space(
             journal.remove(hold)
         journal.add(HOLDS[0], OpenHold(1))
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[0]: OpenHold(1)}
+
+
+def test_a_record_succeeds_if_the_compacted_journal_cannot_be_reopened(tmp_path, monkeypatch):
+    monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 0)
+    journal = begun(tmp_path / "journal")
+    journal.add(HOLDS[0], OpenHold(1))
+    failing = vars(os) | {"open": Mock(side_effect=OSError(24, "Too many open files"))}
+    monkeypatch.setattr(hold_journal, "os", SimpleNamespace(**failing))
+    journal.record(HOLDS[0], USED)
+    assert Journal(tmp_path / "journal").open_holds == {HOLDS[0]: OpenHold(1, "", USED)}
+    assert not journal.is_writable()
+
+
+def test_compaction_releases_the_replaced_file(tmp_path):
+    journal = begun(tmp_path / "journal")
+    fcntl.flock(journal._file, fcntl.LOCK_EX)  # held until that descriptor is closed
+    with (tmp_path / "journal").open() as replaced:
+        journal.compact()
+        fcntl.flock(replaced, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 async def hold(place: Place, expires_in_s: int = 900) -> HoldId:
