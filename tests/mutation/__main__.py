@@ -173,7 +173,7 @@ def main():
     options, areas, reasons = parser.parse_args(), workspace.listed_modules(), workspace.reasons()
     paths = set()
     for each in options.paths or [""]:
-        if not (found := {x for x in areas if x.startswith(each) or areas[x] == each}):
+        if not (found := {x for x in areas if Path(x).is_relative_to(each) or areas[x] == each}):
             parser.error(f"{each} is not in tests/mutation/modules.toml.")
         paths |= found
     workspace.BUILD.mkdir(parents=True, exist_ok=True)
