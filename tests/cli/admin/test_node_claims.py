@@ -11,14 +11,17 @@ from tallystick.errors import AccessDenied, InvalidArgument
 from tallystick.reading.node_status import PeerInfo, decode_status
 from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.resources.proofs import Proofs
-from tallystick_admin.agreed_membership import require_proof
+from tallystick_admin.agreed_membership import agreed_membership, require_proof
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.restore.running_nodes import RunningNodes
+from tallystick_admin.signed_files import signed_roots
 from tallystick_cli.support.cluster_health import ClusterHealth, Probe, exclude_other_epochs
+from tallystick_cli.support.output import CommandFailed
 from tallystick_cli.support.restore_epochs import NodeEpoch
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_node.backups.missing_records import SignedTreeHead, find_missing
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 OLD = NodeEpoch.of(())
@@ -95,3 +98,30 @@ def test_a_reported_membership_must_be_the_signed_one():
     require_proof(client, changed.LATER_NODES)
     with pytest.raises(ClusterError, match="differs"):
         require_proof(client, replace(changed.FIRST_NODES, number=9))
+
+
+@pytest.mark.parametrize("key", ["transport_identity", "ledger_key", "cosigner_key"])
+def test_one_node_cannot_substitute_a_members_key(monkeypatch, key):
+    true = changed.LATER_NODES
+    last = true.members[max(true.members)]
+    false = replace(true, members={**true.members, last.raft_id: replace(last, **{key: b"x" * 32})})
+    reports = [Mock(nodes=each) for each in (false, true, true)]
+    monkeypatch.setattr(Membership, "from_rows", lambda _, nodes: nodes)
+    monkeypatch.setattr("tallystick_admin.agreed_membership.all_statuses", lambda *_: reports)
+    monkeypatch.setattr("tallystick_admin.agreed_membership._AGREED_WITHIN_S", -1)
+    assert getattr(agreed_membership(None, b"", ()).members[last.raft_id], key) == getattr(
+        last, key
+    )
+    reports.pop()
+    with pytest.raises(ClusterError, match="do not agree"):
+        agreed_membership(None, b"", ())
+    with pytest.raises(ClusterError, match="differs"):
+        require_proof(Mock(node_history=changed.HISTORY), false)
+
+
+def test_every_users_file_is_compared_with_the_others_and_with_the_backup():
+    heads = [SignedTreeHead(f"file-{at}", x, bytes([x]), at) for at, x in enumerate((7, 5, 6, 5))]
+    assert signed_roots(heads) == {5: b"\5", 6: b"\6", 7: b"\7"}
+    assert find_missing(5, heads) == [heads[2], heads[0]]
+    with pytest.raises(CommandFailed, match="conflicting"):
+        signed_roots([*heads, replace(heads[2], root=b"fork")])

@@ -218,3 +218,22 @@ def test_a_members_file_that_ends_before_the_invitation_revives_no_retired_keys(
     invited = replace(invited, members={**invited.members, 2: rotated})
     with pytest.raises(ProofError, match="ends at membership 0, but this node joined at 4"):
         may_join(note, identity)
+
+
+def test_a_signer_stops_at_a_log_that_contradicts_its_terms_or_its_signature(node, archive):
+    node.apply(archive.blocks)
+    identity = SimpleNamespace(restorations=[], genesis=archive.genesis)
+    with pytest.raises(EpochMismatchError, match="entry 1 is empty"):
+        EpochSigner(identity, node.store, node.files).catch_up(9, 1, ignore, ignore)
+    signer = node.signer(1)
+    signer.summaries.append(replace(archive.summaries[1], name=bytes(32)))
+    with pytest.raises(EpochMismatchError, match="epoch 2 differs"):
+        signer.catch_up(node.store.last_index, 2, ignore, ignore)
+
+
+@pytest.mark.parametrize(("term", "vote"), [(1, 1), (2, 0)])
+def test_a_snapshot_of_a_later_term_clears_the_vote(node, archive, term, vote):
+    node.apply(archive.blocks[:1])
+    log = node.staged().log
+    node.store.replace_log(log, ((1, 1), (2, term))[:term], (), ())
+    assert node.store.recovered.hard_state == HardState(term, vote, log.base.index)

@@ -48,3 +48,15 @@ def test_removed_node_may_exit_once_majority_knows_of_removal(
     assert not farewell.is_complete
     farewell.record_response(2, 10)
     assert farewell.is_complete is is_over
+
+
+def test_a_new_leaders_entry_replaces_every_later_block_and_change() -> None:
+    chain = ChainTracker(0, 0, ChainTip(1, 1))
+    chain.extend((index, 1, members_block(ChainTip(index, index))) for index in range(1, 5))
+    assert chain.extend([(2, 2, b""), (3, 2, b"")]) == 3 * 448
+    assert (chain.last, chain.tip.next_sequence, chain.next_change) == (3, 2, 1)
+    chain.discard_below(1)
+    assert chain.next_change == 0
+    for index in 1, 5:
+        with pytest.raises(ValueError, match="does not continue"):
+            chain.extend([(index, 2, b"")])

@@ -207,3 +207,39 @@ def test_a_certificate_cannot_borrow_a_chain(now_ns: int) -> None:
         issued = pki.issue_node_certificate(issuer, 1, now_ns=now_ns)
         chain, key = issued.certificate_pem + real.certificate_pem, issued.transport_identity
         assert is_valid_certificate(chain, key, real.certificate_pem) == (issuer is real)
+
+
+@pytest.mark.parametrize(
+    ("raft_id", "issued_day", "is_used_by_day"),
+    [
+        (4, -800, {24: True}),
+        (4, -800, {26: False}),
+        (5, 1, {2: False}),
+        (4, 9, {8: False, 10: True}),
+    ],
+    ids=["valid", "expired", "of another node", "not valid yet"],
+)
+def test_a_replaced_file_is_used_only_if_peers_would_accept_it(
+    identity, now_ns, monkeypatch, raft_id, issued_day, is_used_by_day
+):
+    old = x509.load_pem_x509_certificate(identity.certificate_pem)
+    names = x509.SubjectAlternativeName(map(x509.DNSName, (f"node-{raft_id}", *HOSTS)))
+    pem = pki._sign_again(AUTHORITY, old, names, now_ns + issued_day * DAY_NS)
+    identity.certificate_path.write_bytes(pem)
+    for day, is_used in is_used_by_day.items():
+        clock = Mock(return_value=(now_ns + day * DAY_NS) / 1e9)
+        monkeypatch.setattr("tallystick_node.peers.certificates._now_s", clock)
+        assert current_certificate(identity) == (pem if is_used else identity.certificate_pem)
+
+
+def test_an_offer_for_the_own_key_needs_a_trusted_ca_and_must_have_begun(identity, now_ns):
+    for ca, at_ns in (pki.make_ca(now_ns=now_ns), now_ns), (AUTHORITY, time.time_ns()):
+        pem = pki.replace_certificate(ca, identity.certificate_pem, 4, now_ns=at_ns + DAY_NS)
+        assert CertificateUpdates(identity).install([der(pem)], ()) == 0
+
+
+def test_a_node_cannot_issue_certificates(now_ns):
+    node = pki.issue_node_certificate(AUTHORITY, 1, now_ns=now_ns)
+    issued = pki.issue_node_certificate(node, 2, now_ns=now_ns)
+    chain = issued.certificate_pem + node.certificate_pem
+    assert not is_valid_certificate(chain, issued.transport_identity, AUTHORITY.certificate_pem)

@@ -163,3 +163,22 @@ async def test_stopping_finishes_the_queued_writes(store):
     persister.put(Persist(1, (entry(3, size=SMALL_WORK_BYTES + 1),), None))
     await persister.stop()
     assert reports == [1]
+
+
+@pytest.mark.parametrize("terms", [(3, 0, 0), (2, 3, 0), (2, 0, 3)])
+def test_a_group_keeps_its_last_vote_and_its_last_entries(store, disks, tmp_path, terms):
+    entries = [entry(3), entry(4), entry(5)], [entry(4, term=2)], []
+    states = [HardState(term, term + 4, 2) if term else None for term in terms]
+    store.write([*zip(entries, states, strict=True)])
+    store.sync()
+    disks.cut_power()
+    found = Store.open(tmp_path / "db", OWNER)
+    assert (found.recovered.hard_state, found.last_index) == (HardState(3, 7, 2), 4)
+    assert found.entries(2, 9) == [entry(2), entry(3), entry(4, term=2)]
+
+
+def test_a_recovery_unpins_exactly_the_lost_peers(store):
+    for peer in 2, 3, 4:
+        store.pin_incarnation(peer, b"old")
+    store.save_recovery(b"signed", (2, 4))
+    assert [store.pin_incarnation(x, b"new") for x in (2, 3, 4)] == [b"new", b"old", b"new"]

@@ -270,3 +270,27 @@ def test_store_ignores_snapshot_with_flipped_bit(tmp_path: Path) -> None:
     store = reopen(store, tmp_path)
     assert store.recovered.last_index == 1
     store.close()
+
+
+@pytest.mark.usefixtures("each_database")
+def test_ids_are_found_in_overlapping_blocks_across_time_spans(tmp_path: Path) -> None:
+    store, times_ms = new_store(tmp_path), (5, 8_191, 8_192, 9_000, 30_000)
+    uses = [
+        (envelope_id(x, tail), who) for x in times_ms for tail in (1, 2) for who in (ALICE, BOB)
+    ]
+    rows = [(*use, sequence) for sequence, use in enumerate(uses, 1)]
+    for index in 1, 2, 3:
+        ids = run_of(rows[index - 1 :: 3])
+        store.write_applied(index, first_sequence=index, timestamp_ns=1, rows=b"", ids=ids)
+    assert [(x, store.find_principal(x, at), store.find_id(who, x)) for x, who, at in rows] == rows
+    store.close()
+
+
+@pytest.mark.usefixtures("each_database")
+def test_a_time_leads_to_the_first_record_that_is_not_older(tmp_path: Path) -> None:
+    store = new_store(tmp_path)
+    for index, (first, time_ns) in enumerate([(1, 100), (4, 200), (6, 300)], 1):
+        store.write_applied(index, first_sequence=first, timestamp_ns=time_ns, rows=b"", ids=b"")
+    expected = {99: 1, 100: 1, 102: 3, 150: 4, 200: 4, 201: 5, 300: 6, 301: 7, 999: 8}
+    assert {x: store.sequence_of_time(x, 8) for x in expected} == expected
+    store.close()

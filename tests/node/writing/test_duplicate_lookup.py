@@ -1,10 +1,12 @@
 """TOO_LATE is final, so it is not returned while an earlier copy may still be sequenced."""
 
 import asyncio
+import hashlib
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from tallystick_core import Kernel, build_block
@@ -19,6 +21,8 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import TimestampNs, new_envelope_id
 from tallystick_ledger.records import Tick
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.errors import DamagedSegmentError
 from tallystick_node.storage import LogEntry, Store
@@ -154,23 +158,46 @@ async def test_idle_ledger_ticks_to_resolve_expired_envelope(tmp_path: Path) -> 
             assert node.duplicate_lookup.undecided_until_ns == late.valid_until_ns
 
 
+def with_other_signatures(key: SigningKey) -> SigningKey:
+    """Returns the same key as a signer that chooses its own nonce, as some HSMs do."""
+
+    def sign(message: bytes) -> bytes:
+        scalar = int.from_bytes(hashlib.sha512(key.seed).digest()[:32], "little")
+        secret, point = scalar & (2**254 - 8) | 2**254, curve.compress(curve.BASE)
+        digest = hashlib.sha512(point + key.public_key + message).digest()
+        proof = (1 + int.from_bytes(digest, "little") * secret) % curve.L
+        return point + proof.to_bytes(32, "little")
+
+    return SigningKey.external(key.public_key, sign)
+
+
 async def test_a_late_resend_gets_the_result_of_the_same_envelope_only(tmp_path: Path) -> None:
     ledger, store = members.Ledger(), new_store(tmp_path)
-    kernel, key = Kernel(ledger.genesis.encode()), members.NODES[1].ledger
+    kernel, first, second = Kernel(ledger.genesis.encode()), members.NODES[1], members.NODES[2]
 
-    def envelope(number: int, nonce: bytes = b"n" * 16, at_ms: int = members.START_MS) -> bytes:
-        own = new_envelope_id(at_ms, number.to_bytes(10)), at_ms * 10**6 + SECOND_NS
-        return seal(key, ledger.genesis.ledger_id, *own, Tick().encode(nonce))
+    def envelope(number, key=first.ledger, nonce=b"n", at_ms=members.START_MS, life_s=1):
+        own = new_envelope_id(at_ms, number.to_bytes(10)), at_ms * 10**6 + life_s * SECOND_NS
+        return seal(key, ledger.genesis.ledger_id, *own, Tick().encode(nonce * 16))
 
-    for index, at_ms in enumerate([members.START_MS, members.START_MS + 86_400_000], 1):
-        envelopes = [envelope(each, at_ms=at_ms) for each in (1, 2)]
-        block = members.block.build(envelopes, at_ms * 10**6, 2 * index - 1, 3)
+    times_ms = members.START_MS, members.START_MS + 86_400_000
+    for index, at_ms in enumerate(times_ms, 1):
+        sent = (1, first), (2, first), (2, second)
+        envelopes = [envelope(number, node.ledger, at_ms=at_ms) for number, node in sent]
+        block = members.block.build(envelopes, at_ms * 10**6, 3 * index - 2, 3)
         append(store, [LogEntry(index, 1, block)])
         apply_entry(kernel, store, index, block)
-    lookup = DuplicateLookup(kernel=kernel, store=store, wait=_wait, monotonic_s=float)
-    same, other = await lookup.by_header([envelope(2), envelope(2, b"x" * 16)])
+    lookup = DuplicateLookup(kernel=kernel, store=store, wait=AsyncMock(), monotonic_s=float)
+    keys = first.ledger, with_other_signatures(first.ledger), second.ledger
+    same = await lookup.by_header([envelope(2, key) for key in keys])
+    assert [each.first_sequence for each in same] == [2, 2, 3]
+    others = [envelope(2, nonce=b"x"), envelope(2, life_s=2), envelope(1, second.ledger)]
+    assert await lookup.by_header(others) == [Code.TOO_LATE] * 3
+    found = await lookup.by_sequence([4, 6, 2, 3, 2])
+    old_ns, new_ns = (each * 10**6 for each in times_ms)
+    expected = {2: old_ns + 1, 3: old_ns + 2, 4: new_ns, 6: new_ns + 2}
+    assert {number: each.timestamp_ns for number, each in found.items()} == expected
+    assert lookup.wait.call_args.args[0] == 6
     lookup.close()
-    assert (same.first_sequence, other) == (2, Code.TOO_LATE)
 
 
 async def test_an_unknown_key_is_not_rejected_while_the_index_is_behind(past: Past) -> None:
@@ -181,3 +208,8 @@ async def test_an_unknown_key_is_not_rejected_while_the_index_is_behind(past: Pa
     for indexed, code in (size - 1, Code.OVERLOADED), (size, Code.UNKNOWN_SIGNER):
         past.store.tree_leaf_count = lambda indexed=indexed: indexed
         assert await past.duplicate_lookup.by_header([late]) == [code]
+
+
+async def test_the_latest_undecided_expiry_is_remembered(past: Past) -> None:
+    await past.duplicate_lookup.by_header([past.envelope(x, past.log_time_ns + x) for x in (9, 4)])
+    assert past.duplicate_lookup.undecided_until_ns == past.log_time_ns + 9

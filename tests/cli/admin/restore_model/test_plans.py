@@ -198,3 +198,30 @@ def test_no_node_is_created_from_a_backup_with_another_end(world, planner, other
     world.run(2, DECIDE)
     world.send_plan(2, other)
     assert [world.run(x, f"node-{x}")[0] for x in (2, other)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("signer", "fields", "ahead_s", "stands"),
+    [
+        (1, {"root": bytes(32)}, 0, True),
+        (1, {"size": 9}, 0, True),
+        (1, {"size": 11}, 0, True),
+        (9, {"size": 11}, 0, True),
+        (9, {"root": bytes(32)}, 0, False),
+        (9, {"size": 9}, 0, False),
+        (3, {"size": 11}, 0, False),
+        (1, {"size": 11, "before": bytes(32)}, 0, False),
+        (1, {"size": 11}, 400, False),
+    ],
+)
+def test_only_a_credible_plan_for_another_end_stands(world, signer, fields, ahead_s, stands):
+    """Founder 3 has left. The unknown operator 9 can only have joined after this backup."""
+    world.remove(3)
+    world.size = 0
+    world.pay_and_back_up(1)
+    world.says(1, DECIDE)
+    true = restore.Restoration.parse(world.plan(1).decision.text)
+    text = replace(true, time_ns=true.time_ns + ahead_s * 10**9, **fields).encode()
+    key = operator(signer)
+    world.write_plan(1, [restore.sign(text, GENESIS, key, [key.public_key])])
+    assert world.plan(1).stage == (Stage.OTHER_END if stands else Stage.NO_PLAN)
