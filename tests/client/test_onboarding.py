@@ -10,6 +10,7 @@ import pytest
 import pytest_asyncio
 from tests.client.conftest import Market
 from tests.client.fake_node import OPERATOR, Manner
+from tests.client.memory_network import in_memory
 
 from tallystick import AsyncClient, Customer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
@@ -100,7 +101,7 @@ def test_loading_a_missing_customer_creates_nothing(tmp_path: Path) -> None:
 @pytest.mark.parametrize("step", [0, 1])
 @pytest.mark.parametrize("manner", [Manner.COMMIT_AND_HANG, Manner.HANG], ids=["done", "not done"])
 @pytest.mark.parametrize("hours_later", [0, 1])
-@pytest.mark.thorough
+@in_memory
 async def test_onboarding_resumes_after_a_crash_at_any_point(
     market: Market,
     operator: AsyncClient,

@@ -1,13 +1,17 @@
 """Invalid settings stop a relayer at startup, and the error names the line."""
 
+from unittest.mock import AsyncMock, Mock
+
 import pytest
 from tests.apps.bridge.conftest import get
-from tests.client.memory_ledger import also_in_memory
+from tests.client.memory_ledger import also_in_memory, only_in_memory
 
-from tallystick import ConfigurationError, Scope
+from tallystick import ConfigurationError, LimitOf, Scope
+from tallystick.resources.netting import Netting
 from tallystick.texts.settings_files import validate_settings
 from tallystick_bridge import Relayer, Settings
 from tallystick_bridge.settings import RouteSettings
+from tallystick_ledger.ids import issuance_account
 
 
 async def refusal(scene, lines) -> str:
@@ -92,3 +96,42 @@ async def test_unknown_path_returns_404_and_busy_port_prevents_startup(scene):
             assert await get(agent.url + path) == (404, "404: Not Found"), path
         lines = scene.company.lines() | {"listen": agent.url.removeprefix("http://")}
         assert "cannot listen" in await refusal(scene, lines)
+
+
+@only_in_memory
+async def test_a_route_needs_suitable_accounts_and_rules(scene, monkeypatch):
+    north, owner = scene.north.client, scene.pool.signer
+    unit = (await north.units.create("EUR", 2, owner.principal)).id
+    euros = (await north.accounts.open(unit, signer=owner)).id
+    for terms, words in (
+        ({"spare": euros.hex()}, "second account in CNY"),
+        ({"spare": scene.payee.account.hex()}, "owner has no account"),
+        ({"to": f"{issuance_account(unit).hex()}@north"}, "ordinary account"),
+    ):
+        assert words in await refusal(scene, scene.company.lines(**terms))
+    members = [Mock(account=scene.pool.account)]
+    monkeypatch.setattr(Netting, "get", AsyncMock(return_value=Mock(members=members)))
+    assert "netting system" in await refusal(scene, scene.company.lines())
+    members.append(Mock(account=scene.company.spares[1]))
+    monkeypatch.setattr(type(north), "status", AsyncMock(return_value=Mock(rules_version=2)))
+    assert "rules version 2" in await refusal(scene, scene.company.lines())
+
+
+@only_in_memory
+async def test_an_offer_is_bounded_by_the_lowest_limit_on_the_routes_own_spending(scene):
+    north, cny, owner = scene.north.client, scene.north.unit, scene.pool.signer
+    eur = (await north.units.create("EUR", 2, owner.principal)).id
+    lines = scene.company.lines()
+    lines["ledgers"]["north"]["spend_key"] = await scene.north.key(owner, Scope.SPEND)
+    scene.company.lines = lambda: lines
+    async with scene.route() as route:
+        for of, unit, amount, most in (
+            (LimitOf.account(route.spare), cny, 1, 100_000),
+            (LimitOf.principal(owner.principal), eur, 2, 100_000),
+            (LimitOf.principal(owner.principal), cny, 900, 900),
+            (LimitOf.key(route.target.ledger.spender.public_key), cny, 700, 700),
+            (LimitOf.account(scene.pool.account), cny, 800, 700),
+        ):
+            await north.limits.set(of, unit, amount, signer=owner)
+            await route.position(age_s=0)
+            assert (await route.offer()).most == most

@@ -9,6 +9,7 @@ from tests.client.memory_network import in_memory
 
 import tallystick as ts
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
+from tallystick_ledger.records import decode
 
 pytestmark = in_memory
 
@@ -303,3 +304,16 @@ async def test_a_call_that_is_cancelled_at_its_start_reserves_nothing(
         task.cancel()
         await asyncio.sleep(1)
         assert money() == (0, 0)
+
+
+async def test_a_capture_by_id_keeps_its_region_source_and_time(
+    market, provider, card, place, money
+):
+    hold = await place(terms=card.terms("m-small", regions=["eu"]))
+    options = {"occurred_at_ns": market.client.now_ns(), **ESTIMATE}
+    for tokens, final, expected in ((1, False, (9, 91)), (3, True, (27, 0))):
+        await provider.holds.capture_usage(
+            hold, f"output={tokens}", region="eu", final=final, **options
+        )
+        record = decode(market.cluster.ledger.log[-1].envelope[256:])
+        assert ({name: getattr(record, name) for name in options}, money()) == (options, expected)

@@ -41,8 +41,11 @@ async def test_a_quote_prices_holds_and_usage(market: Market) -> None:
         *accounts, 60, payee=market.payee, terms=terms, quote=quote
     ) as hold:
         capture = partial(client.holds.capture_usage, hold.id, "input=1", signer=market.payee)
-        with pytest.raises(LookupError, match="by a quote"):
-            await capture()
+        parties = market.payee, client.ledger_id, market.payer.principal
+        twin = make_quote(*parties, market.unit, quote.signed.lines, cap=100, valid_for_s=60)
+        for wrong in (None, twin):
+            with pytest.raises(LookupError, match="by a quote"):
+                await capture(quote=wrong)
         assert (await capture(quote=quote)).amount == 2
         await hold.capture(quote.price(model, usage), usage=usage, final=True)
     await client.payments.meter(*accounts, 15, model=model, usage=usage, quote=quote)

@@ -266,3 +266,27 @@ async def test_an_unverified_source_adds_only_a_newer_ca_that_nobody_disputes(mo
         _, members = client_of(Ledger().genesis, *tellers)
         await members._discover_ca()
         assert members.file.certificates == trusted
+
+
+@pytest.mark.parametrize("source", ["profile", "node", "concurrent refresh"])
+@pytest.mark.parametrize("start", [0, 1], ids=["whole", "without the known change"])
+async def test_a_longer_history_must_contain_the_known_one(
+    story: Story, tmp_path: Path, source: str, start: int
+) -> None:
+    genesis, steps = story[0].genesis, story[1].steps
+    known, longer = MembersFile(genesis, steps[:1]), MembersFile(genesis, steps[start:3])
+    path = tmp_path / file_name(genesis.ledger_id)
+    path.write_text(known.encode())
+    async with telling(node := Teller(3, longer.steps)):
+        pool, members = client_of(genesis, node.place, home=tmp_path)
+        if source == "profile":
+            path.write_text(longer.encode())
+            await members._reload(list)
+        elif source == "node":
+            assert len(await members._query_all([node.place], ())) == 1 - start
+            await members.refresh()
+        else:
+            update = membership._MembershipUpdate(longer, longer.verify(genesis))
+            await members._verify_addresses(update, is_quick=True)
+        assert members.file.steps == (known if start else longer).steps
+        await pool.close()

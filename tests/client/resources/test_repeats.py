@@ -169,3 +169,41 @@ async def test_a_channel_is_replayed_while_it_is_open_and_has_the_same_key(marke
     await raised(ts.ReferenceUsed, start(ts.SigningKey(b"w" * 32)))
     await market.client.channels.close(first.id)
     await raised(ts.ReferenceUsed, start(first.key))
+
+
+@pytest.mark.parametrize(("rejections", "deadline_s"), [(2, None), (1, 0)])
+async def test_a_batch_is_signed_again_only_once_and_before_its_deadline(
+    market, pay_many, monkeypatch, rejections, deadline_s
+):
+    connection = market.client._connection
+    monkeypatch.setattr(connection, "is_behind", lambda _: True)
+    submitter, effects = connection.submitter, [ts.TooLate(Code.TOO_LATE)] * rejections + [DEFAULT]
+    with patch.object(submitter, "begin", wraps=submitter.begin, side_effect=effects):
+        await raised(ts.TooLate, pay_many([8], deadline_s=deadline_s))
+    assert market.earned == 0
+
+
+async def test_a_key_is_found_only_under_its_kind_and_principal(market):
+    client = market.client
+    issue = partial(client.units.issue, market.unit, market.payee_account, 9, idempotency_key="a")
+    issued = await issue()
+    assert (await issue(replay=True)).sequence == issued.sequence
+    back = market.payee_account, market.payer_account, [2]
+    for expected in ("PAID", "REPLAYED"):
+        paid = await client.payments.transfer_many(
+            *back, idempotency_keys=["a"], signer=market.payee
+        )
+        assert statuses(paid) == expected
+    assert not await client.payments.find("a")
+    assert (await client.payments.find("a", ts.Kind.ISSUE)).sequence == issued.sequence
+    assert (await client.payments.find("a", signer=market.payee)).sequence == paid.rows[0].sequence
+
+
+async def test_vouchers_in_several_envelopes_get_their_own_results(market, monkeypatch):
+    monkeypatch.setattr("tallystick.resources.channels.MAX_RECORDS", 2)
+    channels, key = market.client.channels, ts.SigningKey(b"v" * 32)
+    a, b, c = [await channels.open(*market.accounts, 100, key, add_key=not n) for n in range(3)]
+    await channels.close(a.id, signer=market.payee)
+    vouchers = a.voucher(1), b.voucher(2), c.voucher(16), b.voucher(8), b.voucher(4)
+    redeemed = await channels.redeem_many(vouchers, signer=market.payee)
+    assert ([each.ok for each in redeemed], market.earned) == ([False, True, True], 24)
