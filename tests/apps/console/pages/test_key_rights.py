@@ -127,3 +127,11 @@ async def test_the_seller_pauses_resumes_and_removes_a_provider(web):
         lab = web.console.providers()[bytes.fromhex(id_of("lab"))].member
         found.append((lab.terms.get("is_paused", False), lab.is_removed))
     assert found == [(True, False), (False, False), (False, True)]
+
+
+@pytest.mark.parametrize(("who", "name"), [("ann", "laptop"), ("acme", "ben")])
+async def test_rotating_another_key_leaves_the_login_with_its_own(web, keys, who, name):
+    browser = await web.visit(who)
+    assert await browser.post("/keys/rotate", key=id_of(name)) == 200
+    assert ended(keys) == {name}
+    assert (await web.login_of(browser)).subject == keys.get(who).hash

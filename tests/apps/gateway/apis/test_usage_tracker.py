@@ -1,9 +1,12 @@
 """The usage reader and the tracker: what servers report, and what is charged for it."""
 
 import pytest
+from tests.apps.gateway.hub.token_samples import ROUTE
 
-from tallystick import Usage, parse_usage
+from tallystick import Meter, Usage, parse_usage
 from tallystick.prices._server_usage import read_usage
+from tallystick_gateway.apis import MESSAGES
+from tallystick_gateway.apis.cache_lifetimes import reported_writes, requested_writes
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 
 
@@ -154,3 +157,74 @@ def test_each_of_several_prompts_is_charged_once():
         tracked.finish_choice(choice)
         tracked.add_usage(usage(prompt, 1), choice)
     assert charged(tracked) == "input=27,output=4"
+
+
+@pytest.mark.parametrize(
+    ("tokens", "meters"),
+    [
+        (100, "input=63,cache_write_12h=2,cache_write_1h=30,cache_write_5m=5"),
+        (35, "cache_write_12h=2,cache_write_1h=30,cache_write_5m=3"),
+    ],
+)
+def test_an_estimated_prompt_includes_the_cache_writes_of_each_lifetime(tokens, meters):
+    tracked, counts = tracker(), {"5m": "5", "1h": "30", "12h": "2"}
+    headers = {f"Msh-Usage-Cache-Write-Tokens-{name}": x for name, x in counts.items()}
+    tracked.reported_writes = reported_writes(headers)
+    assert tracked.prompt_only(tokens).usage == tracked.used(tokens).usage == parse_usage(meters)
+    tracked.add_usage(usage(50, 0, **cached(4, cache_write_tokens=37)))
+    assert tracked.prompt_only(tokens).usage.input_length == 50
+    assert Usage(tracked.uncached_prompt(tokens)).input_length == tokens
+
+
+def test_a_requested_lifetime_needs_a_price_and_ends_at_its_last_breakpoint():
+    def message(size, ttl):
+        control = {"cache_control": {"type": "ephemeral", "ttl": ttl}} if ttl else {}
+        return {"role": "user", "content": [{"type": "text", "text": "x" * size} | control]}
+
+    parts = (10_000, "1h"), (20_000, "1h"), (40_000, ""), (80_000, "5m"), (1, "")
+    given = {"model": "m", "max_tokens": 1, "messages": [message(*each) for each in parts]}
+    request = MESSAGES.parse(given, {"m": ROUTE})
+    request.priced_meters = {Meter.CACHE_WRITE_5M, Meter.CACHE_WRITE_12H}
+    assert [*requested_writes(request)] == [Meter.CACHE_WRITE_5M]
+    request.priced_meters = {*Meter}
+    hour, minutes = requested_writes(request).values()
+    assert 30_000 < hour < 32_000 < request.prompt_bound() <= minutes
+
+
+@pytest.mark.parametrize(
+    ("reported", "expected"),
+    [
+        (usage(200_100, 200_020), "input=200100,output=200020"),
+        (usage(200_101, 200_021), "input=7,output=5"),
+        (usage(8, 4), "input=8,output=5"),
+        (usage(7, 5, **cached(6), **reasoning(3)), "input=1,cache_read=6,output=2,reasoning=3"),
+    ],
+)
+def test_a_later_report_replaces_the_counts_that_it_can(reported, expected):
+    tracked = tracker()
+    tracked.add_usage(usage(7, 5))
+    tracked.add_usage(reported)
+    assert (charged(tracked), tracked.is_runaway) == (expected, False)
+
+
+def test_undelivered_output_counts_only_once_it_is_reported():
+    tracked = tracker()
+    tracked.add_usage(usage(7, 2))
+    tracked.freeze()
+    tracked.add_output("a")
+    tracked.add_usage(usage(8, 9), prompt_only=True)
+    assert charged(tracked) == "input=8,output=2 estimated"
+    tracked.add_usage(usage(8, 4))
+    assert charged(tracked) == "input=8,output=4"
+
+
+def test_the_uncounted_output_of_every_choice_is_added():
+    tracked = tracker(choices=2)
+    for choice in (0, 1):
+        tracked.add_output("counted", choice)
+        tracked.add_usage(usage(7, 3 - choice), choice)
+    for choice, text in ((0, "a"), (1, "b"), (0, "c")):
+        tracked.add_output(text, choice)
+    assert tracked.uncounted_texts() == ["ac", "b"]
+    assert charged(tracked) == "input=7,output=8 estimated"
+    assert str(tracked.used(99, 20).usage) == "input=7,output=25"

@@ -460,3 +460,50 @@ async def test_a_key_gets_only_a_payer_of_its_own_account_and_no_wider_one(selle
     ):
         with pytest.raises(Rejected):
             await refused
+
+
+async def test_a_replacement_for_a_revoked_key_has_its_budget_and_terms(seller):
+    team, _ = await unmanaged(seller, daily=500)
+    service = seller.service
+    await service.add(team, [NewMember(ANN, {"daily": 900})])
+    service.keys.restrict("acme", Restrictions(rate_limit=99))
+    old = await service.revoke("acme")
+    name, secret = await service.replace_key(team)
+    assert name == service.keys.payer(secret)[0] == "acme"
+    new = (await seller.members(team))["acme"]
+    assert (new.key.rate_limit, new.key.is_lead, new.budget["daily"].amount) == (99, False, 500)
+    assert (new.is_stopped, service.keys.payer_by_hash(old.hash)) == (False, None)
+
+
+async def test_replacing_a_disabled_main_key_ends_its_keys_only_on_request(seller):
+    service, (team, _) = seller.service, await seller.team()
+    keys, owner = service.keys, await service.owner(team)
+    for name, ends in (("kept", Ends.CHILDREN), ("ended", Ends.MADE_KEYS)):
+        old = keys.get("acme")
+        ((_, made),) = await service.add(team, [NewMember(name)], Actor(old, is_lead=True))
+        await service.client.keys.revoke(bytes.fromhex(old.spend_key), signer=owner)
+        await service.replace_key(team, ends)
+        main = (await seller.members(team))["*"]
+        assert (main.key.is_lead, main.is_stopped, keys.payer_by_hash(old.hash)) == (
+            True,
+            False,
+            None,
+        )
+        assert bool(keys.payer(made)) == (name == "kept")
+
+
+@pytest.mark.parametrize(("period", "is_adopted"), [("daily", True), ("monthly", False)])
+async def test_an_authorized_key_brings_its_budget_but_lifts_no_limit(seller, period, is_adopted):
+    team, owner = await unmanaged(
+        seller, **{period: 5_000}
+    )  # a daily limit is only its first key's
+    service, key, offered = seller.service, SigningKey(b"x" * 32), "ab" * 32
+    await service.client.keys.add(key, Scope.SPEND, signer=owner)
+    await service.client.limits.set(LimitOf.key(key.public_key), "TOKEN", 70, signer=owner)
+    new, spender = NewMember(ANN, {"daily": 999}), Signer(key, owner.principal)
+    with pytest.raises(Rejected, match="does not belong"):
+        await service.add_authorized(replace(team, is_managed=True), new, spender, offered)
+    secret = await service.add_authorized(team, new, spender, offered)
+    assert service.keys.payer(secret)[1].spend_key == key.public_key
+    assert (await seller.members(team))[ANN].budget["daily"].amount == 70
+    assert (await service.customer("acme")).team_key == (offered if is_adopted else team.team_key)

@@ -84,6 +84,15 @@ async def test_admin_requests_apply_their_amounts_and_terms(seller, send):
         {"monthly": "4.00", "total": "3.00"},
     ]
     assert (await send("GET /credits?account=ann", reader)).json["data"] == []
+    rest = (await send("POST /customers/acme/debits", id="2", kind="chargeback")).json
+    assert (rest["kind"], rest["amount"]) == ("chargeback", "3.00")
+    await send("POST /keys", name="boss", customer="acme", member="amy", is_lead=True)
+    await send("PATCH /keys/boss", acts_for="user", daily_limit="none")
+    boss = keys.get("boss")
+    assert (boss.identity, boss.is_lead, boss.acts_for) == ("amy", True, "user")
+    for path, name in (("/keys/bot/rotate", "bot"), ("/customers/acme/replace-key", "acme")):
+        old, secret = keys.get(name), (await send(f"POST {path}")).json["api_key"]
+        assert (keys.payer(secret)[0], keys.payer_by_hash(old.hash)) == (name, None)
 
 
 async def test_a_key_reads_its_own_calls_and_only_a_lead_the_payments(seller, send, monkeypatch):

@@ -15,10 +15,11 @@ from tests.apps.gateway.routing.routed_calls import (
 )
 from tests.apps.gateway.waiting import until
 
-from tallystick import CaptureSource
+from tallystick import CaptureSource, Usage, parse_usage
+from tallystick.prices.meters import Group
 from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.apis import APIS, CHAT
-from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
+from tallystick_gateway.apis.bounded_usage import lowered, max_prompt_tokens
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.settings import JoinedLimits, Route
 from tallystick_gateway.store.directory import journal_path
@@ -274,3 +275,39 @@ def test_a_prompt_that_the_provider_counts_afterwards_is_bounded_too():
     for used in (tracker.used, tracker.prompt_only):
         assert used(9).usage.input_length == 9
         assert 1_024 < used(65_000).usage.input_length < 1_024 + 200
+
+
+@pytest.mark.parametrize(
+    ("most", "kept"),
+    [
+        (60, "input=10,cache_write=20,cache_read=30"),
+        (34, "input=4,cache_read=30"),
+        (7, "cache_read=7"),
+    ],
+)
+def test_an_excess_is_taken_once_and_last_from_cache_hits(most, kept):
+    counts = dict(parse_usage("input=10,cache_write=20,cache_read=30,output=99"))
+    assert Usage(lowered(counts, Group.INPUT_TOKENS, most)) == parse_usage(f"{kept},output=99")
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_hidden_paid", "paid"),
+    [
+        ({"stop": "abc"}, False, 2 + 64 + 5),
+        ({"stop": ["a", "abcdef", "ab"], "n": 3}, False, 2 + 3 * (64 + 8)),
+        ({"n": 3}, True, 3 * 5_000),
+    ],
+)
+def test_each_choice_has_its_own_limit_and_the_longest_stop(fields, is_hidden_paid, paid):
+    events = [{"choices": [{"delta": {"content": "é"}, "finish_reason": "stop"}]}, usage(7, 20_000)]
+    tracker = read("chat/completions", events, fields, hidden_reasoning=is_hidden_paid)
+    assert tracker.output_tokens == paid
+
+
+def test_reasoning_adds_up_and_stays_paid_after_a_summary():
+    summary = delta(reasoning_details=[{"type": "reasoning.summary", "text": "four"}])
+    counts = usage(7, 40, reasoning_tokens=30, audio_tokens=2)
+    counts["usage"]["prompt_tokens_details"] = {"image_tokens": 1, "audio_tokens": 2}
+    tracker = read("chat/completions", [delta(reasoning_content="né"), summary, counts])
+    assert tracker.reasoning_bytes == 3 + 4
+    assert str(tracker.used().usage) == "input=7,output=10,reasoning=30"

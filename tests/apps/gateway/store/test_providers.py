@@ -12,6 +12,8 @@ from tests.apps.gateway.store.samples import ROUTE
 
 from tallystick import ConfigurationError
 from tallystick_gateway import Route
+from tallystick_gateway.errors import NotFound
+from tallystick_gateway.hub.acceptance import pause_provider
 from tallystick_gateway.store.providers import ProviderStore, Totals
 
 __all__ = ["keys"]  # a fixture
@@ -40,3 +42,17 @@ def test_joining_again_keeps_the_arrears_the_suspension_and_the_terms(keys):
     store.remove("lab")
     store.add(lab.file)
     assert store.all() == [gone, replace(lab, totals=Totals(900), arrears=7, is_suspended=True)]
+
+
+def test_a_change_reaches_neither_a_removed_namesake_nor_a_newer_file(keys):
+    store = ProviderStore(keys.database)
+    gone, lab = store.all()
+    namesake = provider_file("new").model_copy(update={"name": "gone"})
+    store.add(namesake, {"prices": {}})
+    pause_provider(keys.database, "gone", is_paused=True)
+    for stale in (gone.file, namesake.model_copy(update={"meter_key": "0" * 64})):
+        with pytest.raises(NotFound):
+            store.remove("gone", only=stale)
+    store.remove("gone", only=namesake)
+    terms = {"prices": {}, "is_paused": True}
+    assert store.all() == [gone, lab, replace(gone, file=namesake, terms=terms)]
