@@ -70,7 +70,8 @@ def _may_have_tests(source: str, expression: str, test_set: str | None) -> bool:
     if test_set == "ci" and "extended" in of_module:
         return False
     if expression == "thorough" and of_module.isdisjoint(SUITES):
-        return not _markers(source).isdisjoint(("thorough", "extended"))
+        has_slow_fixture = "each_database" in source  # one of its parameters is thorough
+        return has_slow_fixture or not _markers(source).isdisjoint(("thorough", "extended"))
     return expression not in SUITES or expression in _markers(source)
 
 

@@ -43,15 +43,15 @@ class Run:
     def age(self) -> None:
         ledger, hub = self.ledger, self.hub
         hub.start(with_auditor=False)
-        self.old = [hub.call("acme", "own") for _ in range(3)]
+        self.old = [hub.call("acme", "own") for _ in range(2)]
         self.repriced, self.price = self.traffic.charge_by_new_card()
         self.old_bill = f"bill --month {clock.Month.current()} -k shop"
         self.archive.pass_days([70])
         self.expected_bill = ledger.json(self.old_bill)
         self.archive.pass_days([10])
-        last = hub.call("acme", "own").sequence
+        self.last = hub.call("acme", "own").sequence  # in an epoch of which no node has excerpts
         self.archive.pass_days([6, 1, 1, 1])
-        clock.wait_for(lambda: self.archive.first_local_sequence() > last, "deletion")
+        clock.wait_for(lambda: self.archive.first_local_sequence() > self.last, "deletion")
 
     def check_reads(self) -> None:
         ledger = self.ledger
@@ -62,7 +62,7 @@ class Run:
 
     def correct(self) -> None:
         ledger, before = self.ledger, self._balance()
-        refunded, disputed, _ = self.old
+        refunded, disputed = self.old
         ledger.client.payments.refund(refunded.sequence, 7, signer=ledger.keys["shop"])
         ledger.command(f"dispute open {disputed.sequence} 0.00000005 USD --days 0.5 -k acme")
         ledger.client.disputes.answer(disputed.sequence, 30, signer=ledger.keys["shop"])
@@ -100,7 +100,7 @@ class Run:
 
     def _refund_last(self, deadline_s: float = 8) -> None:
         options = {"signer": self.ledger.keys["shop"], "deadline_s": deadline_s}
-        self.ledger.client.payments.refund(self.old[-1].sequence, 5, idempotency_key="x", **options)
+        self.ledger.client.payments.refund(self.last, 5, idempotency_key="x", **options)
 
     def _balance(self, name: str = "acme") -> int:
         return self.ledger.client.accounts.balance(f"{name}.USD", signer=self.ledger.keys[name])
