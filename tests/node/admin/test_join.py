@@ -36,7 +36,7 @@ from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY, NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
-pytestmark = pytest.mark.usefixtures("disks")
+pytestmark = pytest.mark.usefixtures("each_database")
 
 
 @pytest.fixture

@@ -32,7 +32,7 @@ from tallystick_node.admin.key_rotation import (
 )
 from tallystick_node.peers.identity import NodeIdentity
 
-pytestmark = pytest.mark.usefixtures("disks")
+pytestmark = pytest.mark.usefixtures("each_database")
 
 
 @pytest.fixture

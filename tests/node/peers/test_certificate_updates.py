@@ -32,7 +32,7 @@ from tallystick_node.peers.certificates import (
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import OfferCertificatesRequest
 
-pytestmark = pytest.mark.usefixtures("disks")
+pytestmark = pytest.mark.usefixtures("each_database")
 
 DAY_NS = 24 * 3600 * 1_000_000_000
 HOSTS = ("node4.example",)

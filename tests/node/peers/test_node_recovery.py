@@ -47,7 +47,7 @@ from tallystick_node.peers.node_recovery import Operators, RecoveryHandler, Reco
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_node.storage import HardState, Store
 
-pytestmark = pytest.mark.usefixtures("disks")
+pytestmark = pytest.mark.usefixtures("each_database")
 
 FIRST, SECOND, STRANGER = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 3))
 NOW_NS = 1_790_000_000_000_000_000

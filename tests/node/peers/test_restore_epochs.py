@@ -31,7 +31,7 @@ from tallystick_node.peers.restore_epochs import (
 )
 from tallystick_node.peers.wire import Refusal
 
-pytestmark = pytest.mark.usefixtures("disks")
+pytestmark = pytest.mark.usefixtures("each_database")
 
 DECIDED: Final = 1_000
 EVERYBODY: Final = Operators(lambda key: key, lambda: 1)

@@ -28,7 +28,7 @@ from tallystick_node.errors import DamagedSegmentError
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 
-pytestmark = pytest.mark.usefixtures("disks")
+pytestmark = pytest.mark.usefixtures("each_database")
 
 SECOND_NS = 1_000_000_000
 
