@@ -99,6 +99,20 @@ def test_a_key_expires_by_the_later_of_log_time_and_the_clock(log_ns: int, clock
 
 
 @pytest.mark.parametrize(
+    "later_row", [key_row(revoked=True), key_row(until_ns=10)], ids=["revoked", "expired"]
+)
+def test_an_open_call_loses_its_access_with_its_key(later_row: bytes) -> None:
+    rows, clocks = [key_row()], {"log_time_ns": int, "clock_ns": lambda: 10}
+    kernel = SimpleNamespace(row=lambda *_: rows[-1])
+    node = Authenticator(ledger_id=bytes(32), kernel=kernel, **clocks)
+    caller = Caller(node, "/a.B/C", b"", context=None, _key=KEY)
+    assert caller.reader() == Reader(ALICE, Scope.READ)
+    rows.append(later_row)
+    with pytest.raises(UnauthenticatedError):
+        caller.reader()
+
+
+@pytest.mark.parametrize(
     ("expiry_s", "is_valid"), [(99, False), (165, True), (166, False), (1_101, True)]
 )
 def test_a_token_fits_the_clock_before_or_after_an_ignored_jump(expiry_s, is_valid) -> None:
