@@ -134,6 +134,6 @@ class _FailureSender:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_makereport(self, call):
-        if call.excinfo and not call.excinfo.errisinstance(pytest.skip.Exception):
+        if call.excinfo:
             self._writer.send(_FAILED)
             signal.pause()
