@@ -62,7 +62,7 @@ ALTER TABLE account ADD COLUMN charges_from_ns INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE account ADD COLUMN trimmed_sequence INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE account ADD COLUMN is_stale INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE origin ADD COLUMN until_ns INTEGER NOT NULL DEFAULT 0;
-CREATE TABLE sponsored (
+CREATE TABLE IF NOT EXISTS sponsored (
     account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
 ) WITHOUT ROWID;
 CREATE TABLE resume_point (account, resume_ns, columns, next_ns);
