@@ -53,8 +53,8 @@ async def test_the_seller_accepts_only_the_offer_that_it_has_seen(ledger_web, hu
     assert await staff.post("/providers/accept", file=file.encode()) == 200
     form = {"seen": ledger_web.shown.offer.fingerprint}
     route = file.routes["m-small"].model_copy(update={"prices": PRICES})
-    dearer = file.model_copy(update={"routes": {"m-small": route}})
-    assert await staff.post("/providers/accept", file=dearer.encode(), **form) == 200
+    raised = file.model_copy(update={"routes": {"m-small": route}})
+    assert await staff.post("/providers/accept", file=raised.encode(), **form) == 200
     assert await staff.post("/providers/accept", provider="lab-b", **form) == 400
     assert store.all() == before
     for more in ({"file": file.encode(), "hidden_reasoning": "on"}, {"provider": "lab-b"}):
