@@ -36,6 +36,7 @@ LAUNCH_ENV: Final[Mapping[str, str]] = {
     "MALLOC_MMAP_THRESHOLD_": str(32 * 1024 * 1024),  # the maximum that glibc before 2.35 accepts
     "MALLOC_TRIM_THRESHOLD_": str(1024 * 1024 * 1024),
     "MALLOC_TOP_PAD_": str(64 * 1024 * 1024),
+    "MALLOC_ARENA_MAX": "2",  # each further arena keeps its own free pages, and that padding
     "GRPC_VERBOSITY": "ERROR",
 }
 

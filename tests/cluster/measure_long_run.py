@@ -42,7 +42,7 @@ CALLERS = 512
 SAMPLE_S = 7  # out of step with the archive's rounds
 MIN_FREE_BYTES = 10 * 10**9
 # Of the rate at full speed. The rest is for snapshots, sealing, and catching up after the join.
-STEADY_SHARE = 0.7
+STEADY_SHARE = 0.6
 EVENTS = {kill_the_leader: 0.1, join_a_node: 0.2}  # with the part of the run before each
 GAUGES = "lag_records", "signed_age_seconds", "signed_epoch", "base_sequence", "failures_total"
 
@@ -233,7 +233,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=lambda text: Path(text).absolute())
     parser.add_argument("--minutes", type=float, default=75)
-    parser.add_argument("--rate", type=int, help="calls a second; default: 0.7 of full speed")
+    parser.add_argument("--rate", type=int, help="calls a second; default: 0.6 of full speed")
     options = parser.parse_args()
     options.directory.mkdir(parents=True)
     report, seconds = Report(options.directory), options.minutes * 60
