@@ -103,6 +103,26 @@ async def test_look_up_finds_transfers_whose_keys_the_ledger_has_forgotten(scene
     assert await scene.north.balance(scene.payee) == 773
 
 
+async def test_recent_holds_are_paid_and_captured_while_the_history_is_unavailable(scene):
+    paid, new = await scene.send(), await scene.send(70)
+    await scene.pay_by_hand(paid)
+    async with working(scene) as worker:
+        worker._there.client.history = Mock(side_effect=DOWN.side_effect)
+        await worker.run()
+    assert [(await scene.ended(each)).amount for each in (paid, new)] == [105, 15]
+
+
+async def test_a_full_round_finds_a_mark_that_one_node_has_left_out_before(scene):
+    marked = await scene.send()
+    await scene.pay_by_hand(marked, 1, scene.company.spares[1])
+    async with working(scene) as worker:
+        await worker._add(*await incoming_holds.open_holds(worker._route))
+        payment = replace(worker._payments.pop(marked), read_until_ns=2**62)
+        others = [replace(payment, hold=x.to_bytes(16)) for x in range(1, limits.ROUND_PAYMENTS)]
+        await worker._look_up([payment, *others])
+    assert payment.done.is_mark
+
+
 async def test_only_a_transfer_of_the_route_with_the_holds_key_is_confirmed(scene):
     north, pool, payee, spare = scene.north, scene.pool, scene.payee, scene.company.spares[1]
     holds, sequences = [await scene.send() for _ in range(4)], []

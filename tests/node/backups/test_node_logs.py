@@ -109,8 +109,9 @@ def test_the_final_backup_fails_if_any_node_has_committed_another_log(group):
     group.back_up(4, is_archive=True)
     for raft_id, blocks in enumerate([group.log[:4], group.log[:4], [retimed(group.log[0])]], 1):
         group.run_node(raft_id, blocks, commit=2)
-    with pytest.raises(BackupError, match="log of node 3 differs"):
+    with pytest.raises(BackupError, match="log of node 3 differs") as _kept_traceback:
         final_backup(group)
+    BackupWriter(Backup(group.path)).close()  # the lock is free
 
 
 @pytest.mark.parametrize(("size", "final_size"), [(0, 13), (12, 12)])

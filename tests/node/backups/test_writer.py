@@ -74,6 +74,15 @@ def test_nodes_sign_each_full_file_epoch_and_membership_change(
     assert (sizes, size_of(group.path, group)) == (commits, 13)
 
 
+def test_a_backup_can_continue_after_a_full_file(group):
+    with closing(BackupWriter(group.back_up(0), part_bytes=1)) as writer:
+        writer.add(group.log[0], b"")
+        writer.commit(group.checkpoints[0])
+        assert not writer.is_full
+        writer.roll_back()
+        assert not writer.is_full
+
+
 def test_a_backup_needs_the_signatures_of_a_majority(group):
     note = group.checkpoints[0]
     group.checkpoints = [replace(note, signatures=note.signatures[:2])]
@@ -92,6 +101,15 @@ def test_a_bucket_gets_a_file_for_each_commit_and_eight_are_merged(group, monkey
     backups[6].verify_checksums()  # a slow reader still finds its files
     monkeypatch.setattr("tallystick_node.limits.EPOCH_RECORD_BITS", 1)
     assert group.back_up(10).contents.parts[-1].slot == 11  # starts an epoch
+
+
+def test_a_merge_reports_a_damaged_file_for_repair(group, monkeypatch):
+    monkeypatch.setattr(DirectoryStorage, "can_append", False)
+    monkeypatch.setattr("tallystick_node.backups.writer._MERGE_FACTOR", 1)
+    backup = group.back_up(1, is_archive=True)
+    (group.path / backup.contents.parts[0].name).write_bytes(b"")
+    with closing(BackupWriter(backup)) as writer, pytest.raises(DamagedBackupError):
+        writer.merge_small_files()
 
 
 @pytest.mark.parametrize(("block_count", "starts"), [(1, [1, 2, 3]), (99, [1])])

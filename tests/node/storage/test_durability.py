@@ -157,6 +157,19 @@ async def test_writes_are_reported_once_synced_and_only_blocks_wait_for_room(
     assert persister.pending_fsync_ns == 0
 
 
+async def test_a_hanging_or_slow_sync_is_measured_so_that_another_node_can_lead(store):
+    def sync():
+        clock.return_value += 3
+        assert persister.pending_fsync_ns == 3 * 10**9
+
+    clock, store.sync = Mock(return_value=100), sync
+    persister = persist.Persister(store, Mock(), Mock(), Mock(monotonic_s=clock))
+    for index in 3, 4:
+        persister.put(Persist(index, (entry(index),), None))
+        persister._write_group()
+    assert persister.median_fsync_ns == 3 * 10**9
+
+
 async def test_stopping_finishes_the_queued_writes(store):
     reports = []
     persister = persist.Persister(store, Mock(), reports.append, THIS_MACHINE)
