@@ -1,7 +1,7 @@
 """Process setup: environment variables, and limits on CPU, memory and file descriptors.
 
 By default, glibc returns a freed megabyte to the OS, and each new one then causes 256 page faults.
-Blocks are allocated and freed hundreds of times per second, so the three malloc settings below add
+Blocks are allocated and freed hundreds of times per second, so the first malloc settings below add
 15 to 20 % throughput (measured on bulk transfers). They only work if set before the process starts.
 Launchers should merge `LAUNCH_ENV` into the environment; a node started without it re-executes
 itself.

@@ -106,11 +106,13 @@ class OldCorrections:
             cited = _citations(envelope)
             late = next((at for at, x in cited.items() if self._is_too_late(x, horizon)), None)
             lost = next((at for at, x in cited.items() if self.prefetcher.is_lost(x)), None)
-            # Another leader may order a recent record's correction without asking the voters.
-            if late is None and lost is not None and cited[lost] < recent:
-                late = (
-                    lost if self.prefetcher.is_loss_final(cited[lost], submission.payer) else None
-                )
+            if (
+                late is None
+                and lost is not None
+                and cited[lost] < recent  # or another leader may order it without asking the voters
+                and self.prefetcher.is_loss_final(cited[lost], submission.payer)
+            ):
+                late = lost
             if late is not None:
                 is_final = (
                     horizon < _ALL
