@@ -40,6 +40,7 @@ _AMOUNT_BYTES: Final = 16
 _HOLD: Final = slice(8, 24)  # the hold ID in a CAPTURE
 _COUNTED: Final = struct.Struct(">16sQ")  # meter, quantity
 _NAMES_PAYER: Final = frozenset({Kind.RESERVE, Kind.METER})
+_FROM_PAYER: Final = frozenset({"RESERVE", "PIN", "CAPTURE"})
 _OPPOSITE: Final = {Side.DEBIT: Side.CREDIT, Side.CREDIT: Side.DEBIT}
 _UNKNOWN: Final = ("", b"", b"", False)
 _SEQUENCE: Final = itemgetter(1)  # columns of `charge`
@@ -256,6 +257,8 @@ class Batch:
         for _, group in groupby(merged, sequence):
             rows = list(group)
             posted = [each for each in rows if isinstance(each, Posting)]
+            for posting in filter(_names_payer, posted):
+                self._hold_for_update(posting.origin).payer = posting.counterparty
             self._add_sums(posted, [each for each in rows if isinstance(each, Usage)], None)
             if len(self._charges) >= limits.MAX_PAGE_RECORDS:
                 self.write()
@@ -269,7 +272,7 @@ class Batch:
                 hold.origin = replace(hold.origin, has_expired=False)
             hold.counted = hold.counted and Counted(hold.counted.lines)
         for usage in usages:
-            if (counted := self._hold(usage.origin).counted) and counted.lines:
+            if counted := self._hold(usage.origin).counted:
                 lines, meter = dict(counted.lines), NameId(usage.meter)
                 lines[meter] = lines.get(meter, 0) - usage.quantity
                 self._hold_for_update(usage.origin).counted = replace(
@@ -461,6 +464,12 @@ def _posted_totals(postings: Sequence[Posting]) -> dict[_Line, Any]:
 
 def _or_empty(name: bytes) -> bytes:
     return b"" if name == NO_ID else name
+
+
+def _names_payer(posting: Posting) -> bool:
+    """Whether the counterparty is a hold's payer. Another account can pay the hold's claim."""
+    is_of_hold = posting.side is Side.CREDIT and posting.cause in _FROM_PAYER
+    return is_of_hold and posting.counterparty != posting.grant
 
 
 def _own_payer(postings: Sequence[Posting]) -> bytes:

@@ -45,7 +45,8 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
 _SCHEMA_VERSION: Final = 11
-# It also has the table `sponsored`, without which its readers fail instead of missing grants.
+# It also has the table `sponsored`. Dropping that stops a process of 0.9.0 that has the file open,
+# and that would miss grants and book returned transfers as refunds of charges.
 _PREVIOUS_VERSION: Final = 8
 _SLIM_VERSION: Final = 9
 _MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0

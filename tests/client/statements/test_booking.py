@@ -87,12 +87,34 @@ def test_a_batch_is_undone_wherever_a_restore_cuts_it():
             assert (sales(full), full.followed(SHOP).columns) == (SALES, BALANCES)
 
 
-@pytest.mark.parametrize("count", [1, -4])
+def test_undoing_a_capture_without_quantities_restores_the_earlier_ones():
+    day = Day()
+    day.reserve(ACME, 5)
+    free = day.capture(3, final=False)
+    lost = day.add(replace(free.record, usage=replace(free.record.usage, lines=())))
+    with booked(day) as full:
+        full.rewind(full.followed(SHOP), lost.timestamp_ns)
+        full.book(SHOP, [day.capture(8, day.share("CAPTURE", 5))], 0)
+        assert sales(full)[ACME, ACME].used == {INPUT: 8}
+
+
+@pytest.mark.parametrize("count", [1, -3, None])
 def test_a_migrated_file_has_the_same_sums(tmp_path, count):
     with booked(Calls(entries=HISTORY[:count])) as old:
         write_released(tmp_path / "cache", old)
     with booked(Calls(entries=HISTORY), tmp_path / "cache") as migrated:
         assert sales(migrated) == SALES
+
+
+def test_a_buyer_stays_the_customer_of_a_hold_that_is_open_during_a_migration(tmp_path):
+    with Projection(":memory:", LEDGER) as old:
+        old.add(ACME, OWNER, UNIT)
+        old.book(ACME, HISTORY[:1], 0)
+        write_released(tmp_path / "cache", old)
+    with Projection(tmp_path / "cache", LEDGER) as migrated:
+        migrated.book(ACME, HISTORY[:3], 0)
+        (charge,) = reports.charges(migrated, Selection([ACME], side=Side.DEBIT))
+    assert charge.customer == ACME
 
 
 def test_the_fast_path_books_any_captured_and_released_amounts_alike(monkeypatch):
@@ -104,6 +126,8 @@ def test_the_fast_path_books_any_captured_and_released_amounts_alike(monkeypatch
             day.capture(1, replace(captured, **first), replace(released, **second))
     day.reserve(ACME, 5)
     day.add(replace(HISTORY[2].record, hold=day.hold, usage=None), day.share("CAPTURE", 5))
+    day.reserve(ACME, 5)  # with as many effects as one has bytes
+    day.capture(1, *[moved("GRANT_RETURN", DISCOUNT, SHOP, 1)] * 127, day.share("CAPTURE", 5))
     with booked(day) as fast:
         monkeypatch.setattr(Batch, "_call_fast_path", lambda *_: None)
         with booked(day) as general:
