@@ -198,6 +198,16 @@ async def test_an_excess_refund_is_sent_again_only_after_a_full_block(
         assert (money()[0] - before, round(network.now_s - start_s)) == (cost, took_s)
 
 
+async def test_a_refund_does_not_depend_on_reading_older_captures(provider, reserve, money):
+    hold, confirmer = await overestimated(reserve), provider._connection.confirmer
+    await hold.observe(120, **ESTIMATE)
+    await hold.charge_so_far()
+    await hold.observe(90)
+    with patch.object(confirmer, "find", wraps=confirmer.find, side_effect=[DEFAULT, outage()]):
+        await hold.end()
+    assert money() == (90, 0)
+
+
 async def test_an_excess_that_became_a_debt_is_reported(market, card, reserve, money):
     await market.client.payments.transfer(market.payer_account, market.payee_account, 999_000)
     hold = await reserve(terms=card.terms("m-small", overrun=ts.Overrun.DEBT, debt_limit=900))

@@ -132,6 +132,7 @@ def test_user_info_adds_what_a_token_lacks(answers):
     for name, value in more.items():
         assert claims_of(provider, **{name: None})[name] == value
     assert claims_of(provider, sub="2", groups=None) is None
+    assert claims_of(provider, sub="2")  # a complete token does not depend on UserInfo
     answers["info"] = None
     assert [bool(claims_of(provider, **{name: None})) for name in more] == [False, True, True]
 

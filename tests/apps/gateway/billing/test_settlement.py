@@ -9,7 +9,7 @@ import pytest
 from tests.apps.gateway.billing.worker import used
 from tests.apps.gateway.conftest import PRICES
 
-from tallystick import AccessDenied, Code, ConnectionFailed, UnknownKey
+from tallystick import AccessDenied, Code, ConnectionFailed, TallystickError, UnknownKey
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import OpenHold
 from tallystick_gateway.billing.past_captures import PastCaptures
@@ -205,6 +205,32 @@ async def test_a_pruned_hold_of_unknown_age_is_stored_as_uncharged(worker):
 
 
 async def test_a_long_outage_does_not_delay_a_charge_beyond_its_end(worker):
-    hold = await worker.reserve()
-    worker.before(worker.client.holds, "capture", *[UNKNOWN_KEY] * 30)
+    hold = await worker.reserve(payee=worker.joined)
+    worker.before(worker.client.holds, "capture", *[TallystickError("Failed.")] * 30)
     assert (await hold.settle(USED)).receipt
+
+
+async def test_a_retry_waits_because_each_one_can_use_up_log_quota(worker, monkeypatch):
+    for name, seconds in {"FIRST_PAUSE_S": 600, "RECEIPT_WAIT_S": 0, "CLOSE_WAIT_S": 0}.items():
+        monkeypatch.setattr(limits, name, seconds)
+    worker.before(worker.client.holds, "release", UNKNOWN_KEY, retry := AsyncMock())
+    await (await worker.reserve()).settle(None)
+    assert not retry.called
+
+
+async def test_a_search_needs_no_old_log_and_skips_holds_that_may_yet_appear(worker, monkeypatch):
+    def recent_page(*arguments, wanted, **options):
+        assert wanted.since_ns, "the oldest log is lost"
+        return page(*arguments, wanted=wanted, **options)
+
+    client, journal = worker.client, worker.holds.journal
+    past, late, page = PastCaptures(client, journal), worker.payment(), type(client.history).page
+    monkeypatch.setattr(type(client.history), "page", recent_page)
+    journal.add(b"u" * 16, OpenHold(base=USED))  # of unknown age
+    for hold in (b"h" * 16, late.hold):
+        journal.add(hold, OpenHold(client.now_ns()))
+    assert not await past.was_captured(b"h" * 16, worker.own)
+    await client.submit(late.envelope)
+    await capture(worker, SimpleNamespace(id=late.hold))
+    await prune(worker)
+    assert await past.was_captured(late.hold, worker.own)

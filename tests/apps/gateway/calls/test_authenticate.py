@@ -1,5 +1,7 @@
 """Who a request's caller is, and how a worker learns that an API key has changed."""
 
+import threading
+from contextlib import suppress
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
@@ -26,7 +28,7 @@ from tallystick_gateway.customers import key_cache
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.errors import ApiError, DatabaseUnavailable
-from tallystick_gateway.store import customers, key_changes
+from tallystick_gateway.store import admission, customers, key_changes
 from tallystick_gateway.store.providers import ProviderStore
 
 __all__ = ["database", "keys"]  # fixtures
@@ -190,3 +192,18 @@ async def test_a_key_shares_its_rate_limit_only_with_its_children(keys, database
 async def test_a_surplus_call_is_refused_even_if_its_minute_has_just_ended(keys, database):
     database.run = AsyncMock(return_value=(2, NOW_S))
     assert await KeyRateLimits(database).count_call(replace(keys.get("ann"), rate_limit=1)) == 1
+
+
+async def test_a_locked_counter_does_not_take_the_other_keys_threads(keys, database, monkeypatch):
+    def count(*_):
+        is_apart.append("retry" in threading.current_thread().name)
+        if len(is_apart) == 1:
+            raise DatabaseUnavailable("The row is locked.")
+        return 0, 0
+
+    counter, is_apart = KeyRateLimits(database), []
+    monkeypatch.setattr(admission, "count_call", count)
+    for name in ("ann", "ben", "ann", "ann"):
+        with suppress(DatabaseUnavailable):
+            await counter.count_call(keys.get(name))
+    assert is_apart == [False, False, True, False]

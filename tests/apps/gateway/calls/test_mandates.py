@@ -267,3 +267,10 @@ async def test_keys_that_share_a_mandate_move_when_it_has_ended(tmp_path):
     assert await reserve(Code.MANDATE_ENDED, CANCELLED, RENEWAL) == RENEWAL.mandate
     assert await ledger.update({9: [CANCELLED, RENEWAL]}) == (6, RENEWAL)
     assert await ledger.update({401 * DAY_NS: [CANCELLED, RENEWAL, later]}, "bob") == (7, later)
+
+
+@pytest.mark.parametrize(("pruned", "successor"), [(OLD, RENEWAL), (RENEWAL, OLD)])
+async def test_a_renewal_or_its_loss_does_not_wait_for_old_log(tmp_path, pruned, successor):
+    ledger = Ledger(tmp_path)
+    ledger.history = Mock(side_effect=TimeoutError)
+    assert (await ledger.update({8: [pruned], 9: [successor]}))[1] == successor

@@ -93,7 +93,7 @@ def test_swap_changes_only_an_open_payment_that_is_as_it_was_seen(database):
     assert actions(database) == ["recorded", "recorded", "credited", "cancelled", "cancelled"]
 
 
-def test_queries_and_the_backlog_select_by_account_float_and_status(database):
+def test_queries_and_the_backlog_select_by_account_float_and_status(database, monkeypatch):
     payments = Payments(database)
     set_time(database, 90)
     for failure in ("typo", HELD, DUPLICATE, CANCELLED):
@@ -109,6 +109,9 @@ def test_queries_and_the_backlog_select_by_account_float_and_status(database):
     assert {x.sequence for x in payments.credited(ANN)} == {3, 6, 7}
     assert payments.floats_of([ANN]) == {"f"}
     assert backlog(database) == PaymentBacklog(2, 1, 2, 7)
+    rows = database.rows  # a writer of the database can redefine its comparisons
+    monkeypatch.setattr(database, "rows", lambda table, *_, **equal: rows(table, **equal))
+    assert {x.sequence for x in payments.paid_by("f", 3, 6)} == {4, 6}
 
 
 def test_refund_totals_only_grow_and_each_new_one_needs_a_review(database):

@@ -105,6 +105,10 @@ async def test_only_the_sellers_credit_of_that_stripe_payment_accepts_its_refund
         await top_ups.credit("stripe", "cs_1", ann, 20, "20 USD pi_1", is_automatic=True)
     assert refunds.failure_of(shop.database, "pi_1") == HELD
     assert (await top_ups.credit("stripe", "cs_1", ann, 15)).note == "20 USD pi_1"
+    await top_ups.refund("pi_2", 20, 0, is_full=True)
+    payments.record("stripe", "cs_2", ann, 20, "", "a typo")
+    with pytest.raises(CreditFailed):  # only the new note names the PaymentIntent
+        await top_ups.credit("stripe", "cs_2", ann, 20, "pi_2")
 
 
 async def test_a_duplicate_stays_held_if_an_older_replica_clears_its_failure(shop: Shop):
