@@ -334,9 +334,10 @@ def _effect_moves(
             if effect.cause is Cause.POSITION:
                 learned[effect.origin] = _UNIT
             known = origins.get(effect.origin)
-            # The payee's counterparty is the payer, not a grant. A mandate is not a hold, so skip
-            # it.
-            tells = side is Side.DEBIT or effect.grant == _NOTHING
+            # The payee's counterparty is the payer, not a grant or an account that pays the claim.
+            # A mandate is not a hold, so skip it.
+            is_from_payer = effect.grant == _NOTHING and effect.cause is not Cause.PAY_CLAIM
+            tells = side is Side.DEBIT or is_from_payer
             if origin and effect.cause is not Cause.METER and tells:
                 before = known or _UNIT
                 has_expired = before.has_expired or effect.cause is Cause.EXPIRY

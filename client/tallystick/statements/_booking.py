@@ -9,6 +9,7 @@ import heapq
 import sqlite3
 import struct
 from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -271,13 +272,13 @@ class Batch:
             if hold.origin and posting.cause == Cause.EXPIRY.name:
                 hold.origin = replace(hold.origin, has_expired=False)
             hold.counted = hold.counted and Counted(hold.counted.lines)
+        lost = defaultdict[bytes, Counter[NameId]](Counter)
         for usage in usages:
-            if counted := self._hold(usage.origin).counted:
-                lines, meter = dict(counted.lines), NameId(usage.meter)
-                lines[meter] = lines.get(meter, 0) - usage.quantity
-                self._hold_for_update(usage.origin).counted = replace(
-                    counted, lines=(*lines.items(),)
-                )
+            lost[usage.origin][NameId(usage.meter)] += usage.quantity
+        for key, quantities in lost.items():
+            if counted := self._hold(key).counted:
+                left = Counter(dict(counted.lines)) - quantities  # only the positive ones
+                self._hold_for_update(key).counted = replace(counted, lines=(*left.items(),))
         self.write()
 
     def write(self) -> None:

@@ -208,6 +208,14 @@ async def test_a_refund_does_not_depend_on_reading_older_captures(provider, rese
     assert money() == (90, 0)
 
 
+async def test_a_refund_keeps_an_explicit_capture_that_a_restore_has_lost(reserve, money):
+    hold = await overestimated(reserve)
+    hold._captures.floor = 70  # confirmed before the periodic capture, but not on the ledger
+    await hold.observe(50)
+    await hold.end()
+    assert money() == (70, 0)
+
+
 async def test_an_excess_that_became_a_debt_is_reported(market, card, reserve, money):
     await market.client.payments.transfer(market.payer_account, market.payee_account, 999_000)
     hold = await reserve(terms=card.terms("m-small", overrun=ts.Overrun.DEBT, debt_limit=900))

@@ -77,6 +77,7 @@ def test_each_sale_is_booked_to_its_customer_model_and_end_user(cache, page_size
         assert [each.customer for each in listed] == [customer] * {ACME: 9, BETA: 8}[customer]
     assert all(customer == payer for customer, payer in sales(cache, kinds=[EntryKind.TRANSFER]))
     assert cache.sponsored(SHOP) == {SUBSIDY: ACME, DISCOUNT: BETA}
+    assert cache.counterparty(SHOP, DAY.hold) == BETA  # although SAVINGS has paid its claim
 
 
 def test_a_batch_is_undone_wherever_a_restore_cuts_it():
@@ -96,11 +97,18 @@ def test_undoing_a_capture_without_quantities_restores_the_earlier_ones():
         full.rewind(full.followed(SHOP), lost.timestamp_ns)
         full.book(SHOP, [day.capture(8, day.share("CAPTURE", 5))], 0)
         assert sales(full)[ACME, ACME].used == {INPUT: 8}
+        full._run("UPDATE origin SET lines = x''")  # as 0.9.0 can have left it
+        full.rewind(full.followed(SHOP), free.timestamp_ns)
+        assert not sales(full)
 
 
-@pytest.mark.parametrize("count", [1, -3, None])
-def test_a_migrated_file_has_the_same_sums(tmp_path, count):
+@pytest.mark.parametrize(
+    ("count", "last_payer"), [(1, BETA), (-3, BETA), (None, SAVINGS)], ids=["open", "owed", "paid"]
+)
+def test_a_migrated_file_has_the_same_sums(tmp_path, count, last_payer):
     with booked(Calls(entries=HISTORY[:count])) as old:
+        as_released = "UPDATE origin SET counterparty = ? WHERE origin = ?"
+        old._db.execute(as_released, (last_payer, DAY.hold))
         write_released(tmp_path / "cache", old)
     with booked(Calls(entries=HISTORY), tmp_path / "cache") as migrated:
         assert sales(migrated) == SALES

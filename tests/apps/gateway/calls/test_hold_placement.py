@@ -177,3 +177,11 @@ async def test_a_prompt_that_is_too_large_to_encode_keeps_to_the_input_limit(wor
     upstream = await worker.upstream({"max_input": 500}, tokenizer=Mock())
     plan = worker.plan(upstream, messages=[{"role": "user", "content": "a " * 501}])
     assert await refusal(worker.call(plan)) == "context_length_exceeded"
+
+
+async def test_a_prompt_whose_bound_fits_is_not_refused_for_its_estimate(worker):
+    pdf = {"type": "file", "file": {"file_data": "data:application/pdf;base64,JVBERi0x"}}
+    upstream = await worker.upstream({"max_input": 2500, "file_tokens": 1000, "image_tokens": 1000})
+    content = [pdf, {"type": "text", "text": "7" * 600}]
+    call = await worker.call(worker.plan(upstream, messages=[{"role": "user", "content": content}]))
+    assert call.request.prompt_bound() <= 2500
