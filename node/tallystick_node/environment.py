@@ -121,6 +121,7 @@ class Worker:
                     return
                 work, arguments = found
                 work(*arguments)
+                del found, work, arguments  # or an idle worker could keep a snapshot of the state
                 self._done_count += 1
                 idle = self._idle
         except BaseException as error:  # noqa: BLE001 - includes Rust panics

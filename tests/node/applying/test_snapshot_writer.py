@@ -2,7 +2,9 @@
 
 import asyncio
 import threading
+import weakref
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from tallystick_core import Checkpoint, Kernel
@@ -97,6 +99,21 @@ def test_shutdown_writes_snapshot_only_if_replay_would_be_slow(tmp_path: Path) -
     digest = node.tick(1 << 20)
     node.stop()
     assert saved(node.store) == (3, digest)
+    node.store.close()
+
+
+def test_a_snapshot_that_is_not_written_is_freed_at_once(tmp_path: Path) -> None:
+    """It would grow to a second copy of the state, because it keeps each row that changes."""
+    node, is_freed = Node(tmp_path, checkpoint_every_bytes=0), threading.Event()
+
+    class Snapshot:
+        def __init__(self):
+            weakref.finalize(self, is_freed.set)
+
+    node.saver._kernel = SimpleNamespace(snapshot=Snapshot)
+    node.tick(0)
+    assert is_freed.wait(20)
+    node.stop()
     node.store.close()
 
 
