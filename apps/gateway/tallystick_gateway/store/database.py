@@ -230,10 +230,10 @@ class Database(DatabaseEngine):
         return len(new)
 
     def insert(self, table: Table) -> "postgresql.Insert | sqlite.Insert":
-        return insert(self._engine.dialect, table)
+        return insert(self._engine.dialect.name, table)
 
     def upsert(self, table: Table) -> Insert:
-        return upsert(self._engine.dialect, table)
+        return upsert(self._engine.dialect.name, table)
 
     def is_read_only(self) -> bool:
         """Returns whether PostgreSQL refuses writes. If so, it closes the pooled connections,

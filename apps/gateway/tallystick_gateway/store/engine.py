@@ -11,7 +11,7 @@ import sqlite3
 import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import lru_cache, partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Final
 from sqlalchemy import (
     URL,
     Connection,
-    Dialect,
     Engine,
     Insert,
     Table,
@@ -179,14 +178,15 @@ def describe_row(table: Table, row: Row) -> str:
     return " ".join([table.name, *(f"{row[x.name]!a:.80}" for x in table.primary_key)])
 
 
-def insert(dialect: Dialect, table: Table) -> "postgresql.Insert | sqlite.Insert":
+def insert(dialect: str, table: Table) -> "postgresql.Insert | sqlite.Insert":
     """Returns an INSERT that supports ON CONFLICT and `rowcount`."""
-    module = import_module(f"sqlalchemy.dialects.{dialect.name}")  # the other one takes 2 MB
+    module = import_module(f"sqlalchemy.dialects.{dialect}")  # the other one takes 2 MB
     statement: postgresql.Insert | sqlite.Insert = module.insert(table)
     return statement.execution_options(preserve_rowcount=True)
 
 
-def upsert(dialect: Dialect, table: Table) -> Insert:
+@lru_cache
+def upsert(dialect: str, table: Table) -> Insert:
     """Returns an INSERT that replaces the row with the same primary key."""
     statement = insert(dialect, table)
     new = {x.name: statement.excluded[x.name] for x in table.columns if not x.primary_key}

@@ -63,7 +63,7 @@ class Migration:
         if rows := list(rows):
             table = self._table(name)
             signed = [self._require_cipher().sign(table, row) for row in rows]
-            self.connection.execute(upsert(self.connection.dialect, table), signed)
+            self.connection.execute(upsert(self.connection.dialect.name, table), signed)
 
     def trust(self, names: Sequence[str]) -> None:
         """Gives every row of these tables a MAC, without verifying anything."""
