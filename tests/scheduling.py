@@ -53,3 +53,23 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     slow = {item.path for item in items if any(map(item.get_closest_marker, _SLOW_MARKERS))}
     items.sort(key=lambda item: (item.path not in slow, str(item.path)))
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Stops a quick worker's messages that no output needs. They cost as much as a small test."""
+    config, option = session.config, session.config.option
+    needs_details = option.xmlpath or option.durations is not None or option.verbose > 0
+    if needs_details or not (hasattr(config, "workerinput") and _uses_shares(config)):
+        return
+    (worker,) = (x for x in config.pluginmanager.get_plugins() if hasattr(x, "sendevent"))
+    send = worker.sendevent
+
+    def send_if_needed(name, **content):
+        if name == "testreport":
+            is_needed = content["data"]["when"] == "call" or content["data"]["outcome"] != "passed"
+        else:
+            is_needed = name not in {"logstart", "logfinish"}
+        if is_needed:
+            send(name, **content)
+
+    worker.sendevent = send_if_needed

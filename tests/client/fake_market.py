@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import Message
@@ -9,7 +10,7 @@ from google.protobuf.message import Message
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import CardId
-from tallystick_ledger.records import Name, decode
+from tallystick_ledger.records import Name, decode, head_fields
 from tallystick_ledger.state_rows import NameRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller
@@ -102,16 +103,18 @@ class FakeMarket:
 
     def _texts(self) -> dict[bytes, bytes]:
         """Texts of the names in the log, by their hash."""
-        found: dict[bytes, bytes] = {}
-        for entry in self._ledger.log:
-            envelope = Envelope.parse(entry.envelope)
-            for head in envelope.heads():
-                if entry.outcome.results[head.index].code is Code.OK:
-                    record = decode(head.data)
-                    if isinstance(record, Name):
-                        raw = record.text.encode()
-                        found[hashlib.sha256(raw).digest()] = raw
-        return found
+        return {
+            hashlib.sha256(text).digest(): text
+            for entry in self._ledger.log
+            for index, text in _name_texts(bytes(entry.envelope))
+            if entry.outcome.results[index].code is Code.OK
+        }
+
+
+@lru_cache
+def _name_texts(envelope: bytes) -> list[tuple[int, bytes]]:
+    heads = (x for x in Envelope.parse(envelope).heads() if head_fields(x.data)[0] == Name.KIND)
+    return [(head.index, decode(head.data).text.encode()) for head in heads]
 
 
 def ids_of(joined: bytes) -> list[Any]:

@@ -5,7 +5,29 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+from sqlalchemy import Engine, event
+
 from tallystick_gateway.store.database import URL_VARIABLE, Database
+
+
+class _SharedStatements(dict):
+    """A cache of compiled SQL that ignores the first part of each key, the engine's own dialect."""
+
+    def get(self, key):
+        return super().get(key[1:])
+
+    def __setitem__(self, key, compiled):
+        super().__setitem__(key[1:], compiled)
+
+
+_STATEMENTS = _SharedStatements()
+
+
+@event.listens_for(Engine, "engine_connect")
+def _share_statements(connection) -> None:
+    """Saves each test's new SQLite database from compiling the same statements again."""
+    if connection.dialect.name == "sqlite":
+        connection.execution_options(compiled_cache=_STATEMENTS)
 
 
 def copy_empty_database(directory: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tallystick.prices import PriceCatalog, UsageRefused, join_events, read_usage
+from tallystick.prices import UsageRefused, join_events, read_usage
 from tallystick.prices.errors import UsageReason
 from tallystick_cli.support.price_options import read_answer
 
@@ -106,15 +106,14 @@ def test_unknown_response_wrapper_is_named_in_the_error(beside: Body) -> None:
 SPOKEN = {"input_tokens": 14, "output_tokens": 101, "total_tokens": 115}
 
 
-def test_speech_output_is_billed_as_audio_tokens(
-    genai: PriceCatalog, litellm: PriceCatalog
-) -> None:
+@pytest.mark.parametrize("catalog", ["genai", pytest.param("litellm", marks=pytest.mark.thorough)])
+def test_speech_output_is_billed_as_audio_tokens(catalog, request) -> None:
     """OpenAI's last event of a speech response does not split its counts: all are audio."""
     usage = read_usage({"type": "speech.audio.done", "usage": SPOKEN}).usage
     assert str(usage) == "input=14,output_audio=101"
     at_ns = 1_788_220_800 * 10**9
-    for book in (genai, litellm):  # 12 USD per million, which one catalog lists as output
-        assert book.price("openai", "gpt-4o-mini-tts", usage, at_ns).amount_nano == 1_220_400
+    book = request.getfixturevalue(catalog)  # 12 USD per million, which one lists as output
+    assert book.price("openai", "gpt-4o-mini-tts", usage, at_ns).amount_nano == 1_220_400
 
 
 def test_single_modality_apis_imply_the_output_meter() -> None:
