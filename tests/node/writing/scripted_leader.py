@@ -110,6 +110,8 @@ class Rig:
             storage_full=lambda: self.storage_full,
             write_quota=self.budget,
         )
+        # A stall must not look like distance, at which several blocks are proposed at once.
+        self.pipeline._group_commit.pacer.record = lambda *_: None
         self.storage_full = False
         self.pipeline.leadership_changed(leading=True)
         self.task = asyncio.get_running_loop().create_task(self.pipeline.run())

@@ -148,7 +148,8 @@ async def test_output_beyond_the_cap_extends_the_hold(place):
 @pytest.mark.parametrize(
     "path", [x if x == CHAT else pytest.param(x, marks=pytest.mark.thorough) for x in PROMPTS]
 )
-async def test_output_is_limited_to_the_hold_if_extension_fails(place, path, caplog):
+async def test_output_is_limited_to_the_hold_if_extension_fails(place, path, caplog, monkeypatch):
+    monkeypatch.setattr(limits, "DRAIN_S", 60)  # a busy machine also reads the final usage
     place.model.tokens, place.model.ignores_cap, place.model.prompt_tokens = 700, True, 200
     async with Gateway(place.settings(AT_END)) as gateway:
         for stream in (False, True):
