@@ -18,8 +18,6 @@ from typing import Final
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tallystick_cluster import layout
-
 pytest_plugins = ("tests.tiers", "tests.scheduling", "tests.fork_server.plugin")
 
 ROOT: Final = Path(__file__).resolve().parent.parent
@@ -61,8 +59,9 @@ def pytest_configure() -> None:
     first, end = 1_100, 6_000
     share = (end - first) // int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     first += share * int(worker.removeprefix("gw"))
-    pytest.MonkeyPatch().setattr(layout, "FIRST_PORT", first)
-    pytest.MonkeyPatch().setattr(layout, "_first_outgoing_port", lambda: first + share)
+    layout = "tallystick_cluster.layout"  # which the controller need not import
+    pytest.MonkeyPatch().setattr(f"{layout}.FIRST_PORT", first)
+    pytest.MonkeyPatch().setattr(f"{layout}._first_outgoing_port", lambda: first + share)
 
 
 @pytest.fixture(scope="session")

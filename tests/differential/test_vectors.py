@@ -104,6 +104,7 @@ def test_both_engines_match_vectors(name: str, engine: MakeEngine) -> None:
         assert ledger.digest().hex() == block["state_digest"], block["note"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", SIGNED_FILES)
 def test_every_vector_block_passes_validation(name: str) -> None:
     content = load(name)

@@ -56,6 +56,7 @@ IDS: Final = load("ids.json")
 LEAVES: Final = load("leaf.json")
 
 
+@pytest.mark.thorough
 def test_vector_files_match_generator_output() -> None:
     for name, text in generate.render().items():
         written = (DIRECTORY / name).read_text(encoding="utf-8")

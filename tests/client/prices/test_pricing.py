@@ -92,6 +92,7 @@ def test_charge_json_includes_the_breakdown() -> None:
     }
 
 
+@pytest.mark.thorough
 @given(counts)
 def test_usage_round_trips_through_text(used: dict[Meter, int]) -> None:
     usage = Usage(used)

@@ -32,6 +32,7 @@ def test_decoding_normalizes_encoding_and_line_endings(data: bytes) -> None:
     assert decode_text(data) == TEXT
 
 
+@pytest.mark.thorough
 @settings(max_examples=30)
 @given(
     st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\r\0`"), min_size=1),

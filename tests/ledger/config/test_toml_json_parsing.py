@@ -83,6 +83,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.thorough
 @settings(max_examples=30)
 @given(JSON, st.booleans())
 def test_valid_json_is_parsed(value: object, ascii_only: bool) -> None:

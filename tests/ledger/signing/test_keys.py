@@ -100,6 +100,7 @@ def test_key_validation_matches_libsodium_on_random_bytes(encoded: bytes) -> Non
     assert curve.is_acceptable_key(encoded) == expected
 
 
+@pytest.mark.thorough
 @given(st.integers(1, curve.L - 1), st.integers(1, curve.L - 1))
 def test_scalar_multiplication_is_distributive(left: int, right: int) -> None:
     sum_of_products = curve.add(curve.multiply(left, curve.BASE), curve.multiply(right, curve.BASE))
