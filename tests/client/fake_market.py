@@ -103,18 +103,18 @@ class FakeMarket:
 
     def _texts(self) -> dict[bytes, bytes]:
         """Texts of the names in the log, by their hash."""
-        return {
-            hashlib.sha256(text).digest(): text
+        texts = (
+            decode(head.data).text.encode()
             for entry in self._ledger.log
-            for index, text in _name_texts(bytes(entry.envelope))
-            if entry.outcome.results[index].code is Code.OK
-        }
+            for head in _name_heads(bytes(entry.envelope))
+            if entry.outcome.results[head.index].code is Code.OK
+        )
+        return {hashlib.sha256(text).digest(): text for text in texts}
 
 
 @lru_cache
-def _name_texts(envelope: bytes) -> list[tuple[int, bytes]]:
-    heads = (x for x in Envelope.parse(envelope).heads() if head_fields(x.data)[0] == Name.KIND)
-    return [(head.index, decode(head.data).text.encode()) for head in heads]
+def _name_heads(envelope):
+    return [x for x in Envelope.parse(envelope).heads() if head_fields(x.data)[0] == Name.KIND]
 
 
 def ids_of(joined: bytes) -> list[Any]:

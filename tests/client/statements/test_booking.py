@@ -103,7 +103,9 @@ def test_undoing_a_capture_without_quantities_restores_the_earlier_ones():
 
 
 @pytest.mark.parametrize(
-    ("count", "last_payer"), [(1, BETA), (-3, BETA), (None, SAVINGS)], ids=["open", "owed", "paid"]
+    ("count", "last_payer"),
+    [(1, BETA), (-4, BETA), (-3, BETA), (None, SAVINGS)],
+    ids=["open", "late", "owed", "paid"],
 )
 def test_a_migrated_file_has_the_same_sums(tmp_path, count, last_payer):
     with booked(Calls(entries=HISTORY[:count])) as old:
