@@ -55,6 +55,7 @@ from tallystick_node.consensus.block_continuity import newest_rules
 from tallystick_node.consensus.replica import ChainTip, Replica, Role
 from tallystick_node.consensus.upgrade_check import is_unapproved_upgrade
 from tallystick_node.environment import THIS_MACHINE, Environment
+from tallystick_node.errors import StartRefusedError
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
@@ -215,7 +216,11 @@ class Node:
             leading=(self.pipeline.leadership_changed, self.ticker.leadership_changed),
         )
         await self.replica.start()
-        await self._serve()
+        try:
+            await self._serve()
+        except StartRefusedError:
+            await self.stop()
+            raise
         self._start_jobs()
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 

@@ -140,18 +140,17 @@ class ClientServer:
     ) -> int:
         """Starts serving on HOST:PORT or a Unix socket, and returns the bound port or 0.
 
-        `certificate` is called for each new connection.
+        `certificate` is called for each new connection. Call `stop` even if this fails.
 
         Raises:
             OSError: The address is in use or is not local.
         """
         self._certificate = certificate
         self._limits = transport_limits or TransportLimits()
-        port = self._listener.open(address)
         self._transport = transport = GrpcTransport(self._limits)
         loop = asyncio.get_running_loop()
         loop.add_reader(transport.fileno(), lambda: self.dispatch(transport.take_events()))
-        return port
+        return self._listener.open(address)
 
     async def stop(self, grace_s: float) -> None:
         """Refuses new calls, and ends those that are open after `grace_s` with UNAVAILABLE."""

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 from tests.node.access_tools import running_node
+from tests.node.history_tools import node_at
 
+from tallystick_cluster.layout import ClusterLayout
 from tallystick_node.errors import AddressTakenError, ConfigError
 
 pytestmark = pytest.mark.thorough
@@ -30,6 +32,8 @@ async def test_address_in_use_error_names_the_setting(
             async with running_node(tmp_path / "cluster"):
                 pass
     assert "[nodes]" not in str(told.value)
+    async with node_at(ClusterLayout.open(tmp_path / "cluster").node_directory(1)) as node:
+        assert node.direct_connections.port  # the refused start has released its ports and store
 
 
 async def test_direct_connection_port_is_logged(
