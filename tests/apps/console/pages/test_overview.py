@@ -31,7 +31,8 @@ _WITH_QUICK_CHECKS = """
 from tallystick_cli import main
 from tallystick_cluster.shop import limits
 from tallystick_gateway.monitoring import expiry_scan
-from tallystick_gateway.runtime import components
+from tallystick_gateway.runtime import components, supervisor
+supervisor._CONSOLE_NICENESS = 0  # or the other workers starve it
 expiry_scan.EVERY_S = components.RETRY_EVERY_S = 0.3
 limits.NODE_CHECK_EVERY_S, limits.BACKUP_STALE_S = 1, 8
 main()
