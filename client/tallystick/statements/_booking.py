@@ -259,7 +259,10 @@ class Batch:
             rows = list(group)
             posted = [each for each in rows if isinstance(each, Posting)]
             for posting in filter(_names_payer, posted):
-                self._hold_for_update(posting.origin).payer = posting.counterparty
+                hold = self._hold_for_update(posting.origin)
+                hold.payer = posting.counterparty
+                if hold.origin:
+                    hold.origin = replace(hold.origin, counterparty=posting.counterparty)
             self._add_sums(posted, [each for each in rows if isinstance(each, Usage)], None)
             if len(self._charges) >= limits.MAX_PAGE_RECORDS:
                 self.write()

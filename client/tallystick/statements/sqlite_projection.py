@@ -140,6 +140,11 @@ SELECT grant_id, origin.counterparty FROM posting CROSS JOIN origin USING (accou
 WHERE account = ? AND timestamp_ns >= ? AND timestamp_ns < ? AND posting.side = 'credit'
 AND pending AND grant_id = posting.counterparty AND grant_id != x'' ORDER BY timestamp_ns DESC
 """
+# Earlier releases made the account that paid a hold's claim its counterparty.
+_CORRECT_COUNTERPARTIES: Final = """
+UPDATE origin SET counterparty = payer
+WHERE side = 'credit' AND payer NOT IN (x'', account, counterparty)
+"""
 _SELECT_GIVEN: Final = """
 SELECT DISTINCT counterparty FROM posting INDEXED BY posting_of_grant
 WHERE account = ? AND cause = 'GRANT' AND side = 'debit'
@@ -262,6 +267,7 @@ class Projection:
             self._db.execute("UPDATE meta SET version = ?", (_SCHEMA_VERSION,))
         elif version == _PREVIOUS_VERSION:
             self._db.execute("DROP TABLE sponsored")
+            self._db.execute(_CORRECT_COUNTERPARTIES)
             self._db.execute("UPDATE meta SET version = ?", (_SCHEMA_VERSION,))
         elif version < _PREVIOUS_VERSION:
             self._run("".join(f"DROP TABLE IF EXISTS {each};" for each in (*_TABLES, "counted")))

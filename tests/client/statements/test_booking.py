@@ -114,6 +114,17 @@ def test_a_migrated_file_has_the_same_sums(tmp_path, count, last_payer):
         write_released(tmp_path / "cache", old)
     with booked(Calls(entries=HISTORY), tmp_path / "cache") as migrated:
         assert sales(migrated) == SALES
+        assert migrated.counterparty(SHOP, DAY.hold) == BETA
+
+
+def test_an_upgrade_corrects_the_counterparty_of_a_hold_whose_claim_another_account_paid(tmp_path):
+    with booked(Calls(entries=HISTORY), tmp_path / "cache") as old:
+        old._db.execute("UPDATE origin SET counterparty = ? WHERE origin = ?", (SAVINGS, DAY.hold))
+        old.add(BETA, OWNER, UNIT)
+        old.book(BETA, [each for each in HISTORY if each.made == DAY.hold], 0)
+        old._run("CREATE TABLE sponsored (account); UPDATE meta SET version = 8")
+    with Projection(tmp_path / "cache", LEDGER) as upgraded:
+        assert [upgraded.counterparty(each, DAY.hold) for each in (SHOP, BETA)] == [BETA, SHOP]
 
 
 def test_a_buyer_stays_the_customer_of_a_hold_that_is_open_during_a_migration(tmp_path):
