@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from unittest import mock
 
+import pytest
 from tests.accountant.model import owner, unit
 from tests.cli.commands.command_line import commands_built_once
 from tests.client.cluster_profile import cluster_in
@@ -35,7 +36,8 @@ def running_node(directory):
         layout = create_cluster(directory / "cluster", node_count=1, now_ns=time.time_ns())
         behind_ns = stack.enter_context(earlier_clock(int(time.time() - _START.timestamp())))
         stack.callback(manage.stop_nodes, layout)
-        with mock.patch.dict(os.environ, TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK="true"):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
             manage.start_all(layout, 120)
         write_profile(layout.directory / FILE_NAME, endpoints=tuple(layout.endpoints))
         yield Node(stack, layout.directory, behind_ns)
@@ -129,7 +131,8 @@ class Profile:
 
     def run(self, line, party=""):
         key = ("-k", owner(party)) if party else ()
-        with mock.patch.dict(os.environ, TALLYSTICK_PROFILE=str(self.directory)):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TALLYSTICK_PROFILE", str(self.directory))
             return run(*shlex.split(line), *key)
 
     def text(self, line, party=""):

@@ -21,6 +21,10 @@ _PATH_PREFIXES: Final = ("/", ".", "~")
 # Counts a text's tokens. The flag says whether the names of special tokens count as text.
 _Count: TypeAlias = Callable[[str, bool], int]
 
+# Otherwise a download describes this machine's software. It is set on import, because a new
+# variable can crash a thread of gRPC that is reading the environment.
+os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
+
 
 class Tokenizer:
     def __init__(self, count: _Count, template: ChatTemplate | None) -> None:
@@ -36,8 +40,6 @@ class Tokenizer:
         Raises:
             ConfigurationError: It cannot be loaded, or `tokenizers` is missing.
         """
-        # Otherwise the download describes this machine's software. It is read at the first import.
-        os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
         try:
             import tokenizers  # noqa: PLC0415 - an extra
         except ModuleNotFoundError as error:

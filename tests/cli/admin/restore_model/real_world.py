@@ -8,7 +8,6 @@ import shutil
 import subprocess
 import sys
 from contextlib import chdir
-from unittest.mock import patch
 
 from structlog.testing import capture_logs
 from tests.cli.admin.founders import host
@@ -41,8 +40,8 @@ class RealWorld:
         profile = self.profile(party)
         variables = {"HOME": str(self.home(party))}
         variables["TALLYSTICK_PROFILE"] = str(profile) if profile.exists() else ""
-        with chdir(self.home(party)), patch.dict(os.environ, variables), capture_logs():
-            return CliRunner().invoke(app, words + ["--yes"] * ("--decide" in words))
+        with chdir(self.home(party)), capture_logs():
+            return CliRunner().invoke(app, words + ["--yes"] * ("--decide" in words), env=variables)
 
     def run(self, party, command):
         done = self._invoke(party, command)

@@ -14,11 +14,10 @@ SITUATIONS = {"join", "abandoned join", "removal", "absent", "attesting", "other
 SITUATIONS |= {"replaced", "late signer", "loss"}
 
 
-@pytest.mark.timeout(1_200)
-@pytest.mark.parametrize("seed_count", [40, pytest.param(600, marks=pytest.mark.extended)])
-def test_the_promised_parties_restore_twice(seed_count):
+@pytest.mark.timeout(2_400)
+def test_the_promised_parties_restore_twice():
     seen = Counter()
-    for seed in range(seed_count):
+    for seed in range(600):
         story = Story(PaperWorld(), seed)
         story.live(seed % 9)
         if story.choose_survivors():
