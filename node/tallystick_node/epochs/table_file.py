@@ -135,12 +135,15 @@ class TableFile:
                 self._firsts.append(bytes([family]) + self._table[at - length : at])
                 self._contents.append(at)
                 at += _CONTENT.size
-            self.raw_bytes = sum(self._content(each)[0] for each in range(len(self._firsts)))
+            sizes = [self._content(each)[0] for each in range(len(self._firsts))]
         except struct.error as error:
             raise DamagedFileError(path, "corrupt: its table is malformed") from error
         self._places = self._checked(places)
         self._data_at = _START.size + len(self._table) + len(places)
-        self.size_bytes = self._data_at + max(map(sum, _PLACE.iter_unpack(places)), default=0)
+        self.raw_bytes = sum(sizes)
+        # No hash covers the places. A corrupt one must not make the file seem too large to copy.
+        stored = (size for _, size in _PLACE.iter_unpack(places))
+        self.size_bytes = self._data_at + sum(map(min, stored, map(_max_stored_bytes, sizes)))
 
     def get(self, family: int, key: bytes) -> bytes | None:
         cursor = self.cursor(family)
@@ -211,7 +214,11 @@ class TableFile:
             offset, stored = _PLACE.unpack_from(places, number * _PLACE.size)
             size, digest = self._content(number)
             raw = b""
-            if size <= _MAX_CHUNK_BYTES and 0 < stored <= 2 * size + 64 and offset < 1 << 48:
+            if (
+                size <= _MAX_CHUNK_BYTES
+                and 0 < stored <= _max_stored_bytes(size)
+                and offset < 1 << 48
+            ):
                 if not start <= offset <= start + len(ahead) - stored:
                     end = sum(_PLACE.unpack_from(places, numbers[-1] * _PLACE.size))
                     wanted = max(stored, min(end - offset, _READ_AHEAD_BYTES))
@@ -245,6 +252,10 @@ class TableFile:
         if at != len(raw) or not keys:
             raise DamagedFileError(self.path, "corrupt: a chunk is malformed")
         return keys, values
+
+
+def _max_stored_bytes(raw_bytes: int) -> int:
+    return 2 * raw_bytes + 64
 
 
 def _inflate(stored: bytes, size: int) -> bytes:

@@ -139,6 +139,8 @@ def test_any_changed_or_missing_byte_is_detected():
 
     def read(stored):
         file = TableFile(lambda _, at, size: stored[at : at + size], "x", name)
+        assert file.size_bytes < 2 * len(content)  # or damage would be reported as a full disk
+        assert stored != content or file.size_bytes == len(content)
         return sum(file.scrub()), file.header, [*file.rows(1)], [*file.rows(2)]
 
     intact, unnoticed = read(content), 0
