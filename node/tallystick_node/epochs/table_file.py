@@ -141,6 +141,7 @@ class TableFile:
         self._places = self._checked(places)
         self._data_at = _START.size + len(self._table) + len(places)
         self.raw_bytes = sum(sizes)
+        self._max_offset = sum(map(_max_stored_bytes, sizes))
         # No hash covers the places. A corrupt one must not make the file seem too large to copy.
         stored = (size for _, size in _PLACE.iter_unpack(places))
         self.size_bytes = self._data_at + sum(map(min, stored, map(_max_stored_bytes, sizes)))
@@ -214,11 +215,8 @@ class TableFile:
             offset, stored = _PLACE.unpack_from(places, number * _PLACE.size)
             size, digest = self._content(number)
             raw = b""
-            if (
-                size <= _MAX_CHUNK_BYTES
-                and 0 < stored <= _max_stored_bytes(size)
-                and offset < 1 << 48
-            ):
+            is_possible = 0 < stored <= _max_stored_bytes(size) and offset < self._max_offset
+            if size <= _MAX_CHUNK_BYTES and is_possible:
                 if not start <= offset <= start + len(ahead) - stored:
                     end = sum(_PLACE.unpack_from(places, numbers[-1] * _PLACE.size))
                     wanted = max(stored, min(end - offset, _READ_AHEAD_BYTES))

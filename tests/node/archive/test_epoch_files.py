@@ -138,7 +138,11 @@ def test_any_changed_or_missing_byte_is_detected():
         content = file.read()
 
     def read(stored):
-        file = TableFile(lambda _, at, size: stored[at : at + size], "x", name)
+        def read_range(_, at, size):
+            assert at < 3 * len(content)  # ext4 refuses a far seek with an error of its own
+            return stored[at : at + size]
+
+        file = TableFile(read_range, "x", name)
         assert file.size_bytes < 2 * len(content)  # or damage would be reported as a full disk
         assert stored != content or file.size_bytes == len(content)
         return sum(file.scrub()), file.header, [*file.rows(1)], [*file.rows(2)]
