@@ -262,7 +262,7 @@ class Batch:
                 hold = self._hold_for_update(posting.origin)
                 hold.payer = posting.counterparty
                 if hold.origin:
-                    hold.origin = replace(hold.origin, counterparty=posting.counterparty)
+                    hold.origin = replace(hold.origin, counterparty=AccountId(hold.payer))
             self._add_sums(posted, [each for each in rows if isinstance(each, Usage)], None)
             if len(self._charges) >= limits.MAX_PAGE_RECORDS:
                 self.write()
