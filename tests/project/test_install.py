@@ -270,11 +270,11 @@ with tallystick.Client.from_profile(key="acme.key") as client:
 
 @pytest.mark.extended
 def test_the_unpinned_sdk_pays_on_the_newest_python(
-    newest: Place, wheel: Path, repository_root: Path
+    newest: Place, wheel: Path, tmp_path: Path
 ) -> None:
     newest.run(*newest.pip, "install", "-q", "--no-compile", "--only-binary=:all:", str(wheel))
     with ledger(newest.directory / "tallystick-cluster", 1):
-        run_readme_example(newest, repository_root)
+        run_readme_example(newest, tmp_path)
 
 
 FROZEN_PROGRAM = """
