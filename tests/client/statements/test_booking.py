@@ -127,6 +127,17 @@ def test_an_upgrade_corrects_the_counterparty_of_a_hold_whose_claim_another_acco
         assert [upgraded.counterparty(each, DAY.hold) for each in (SHOP, BETA)] == [BETA, SHOP]
 
 
+def test_a_claim_stays_its_customers_in_a_slim_file_with_another_counterparty():
+    with slim() as cache:
+        cache.add(SHOP, OWNER, UNIT)
+        cache.book(SHOP, HISTORY[:-1], 0)
+        # A console of 0.9.0 stores this when another account pays a part of the claim.
+        as_released = "UPDATE origin SET counterparty = ? WHERE origin = ?"
+        cache._db.execute(as_released, (SAVINGS, DAY.hold))
+        cache.book(SHOP, HISTORY, 0)
+        assert sales(cache) == SALES
+
+
 def test_a_buyer_stays_the_customer_of_a_hold_that_is_open_during_a_migration(tmp_path):
     with Projection(":memory:", LEDGER) as old:
         old.add(ACME, OWNER, UNIT)
