@@ -175,10 +175,11 @@ def test_large_store_keeps_open_file_count_bounded(
         store.write([([entry(index)], HardState(1, 1, index - 1))])
         store._database.log.flush(True)
     store = reopen(store, tmp_path)
-    assert len(list((tmp_path / "rocks").glob("*.sst"))) > 80
+    tables = set((tmp_path / "rocks").glob("*.sst"))
+    assert len(tables) > 80
     assert [index for index, _ in store.payloads(1, 101)] == list(range(1, 101))
-    opened = [file.resolve().suffix for file in Path("/proc/self/fd").iterdir()]
-    assert 0 < opened.count(".sst") <= 74
+    opened = (file.resolve() for file in Path("/proc/self/fd").iterdir())
+    assert 0 < sum(file in tables for file in opened) <= 74
     store.close()
 
 
