@@ -39,6 +39,13 @@ def on_stop(user):
     user.load.movements.net.clear()
 locust.User.on_stop = on_stop
 """
+# A worker sends no heartbeat for eight seconds, as on a saturated machine.
+_STALL = """
+import gevent.monkey, sys
+if "--worker" in sys.argv:
+    block = gevent.monkey.get_original("time", "sleep")
+    locust.events.test_start.add_listener(lambda **_: block(8))
+"""
 # Runs `swarm` with that locustfile. With `time-out`, its clock jumps at the first request.
 _SWARM = """
 import os, sys, time, types
@@ -200,6 +207,15 @@ def test_an_interrupted_swarm_reports_what_it_has_measured(run):
     assert (report["ending"], report["lost"]) == ("interrupted", 0)
     assert report["acknowledged"] == report["by_name"]["transfer"]["requests"] > 0
     assert "balances match" in run.output
+
+
+@pytest.mark.extended
+def test_a_stalled_worker_does_not_end_the_run(run):
+    (run.directory / "note.py").write_text(_NOTE_REQUESTS + _STALL)
+    run.start("-c", _SWARM, "signal", *SWARM, "--seconds=2", "--workers=1", "--json")
+    assert run.finish() == 0, run.output
+    report = json.loads(run.output.splitlines()[-1])
+    assert report["acknowledged"] == report["by_name"]["transfer"]["requests"] > 0
 
 
 @pytest.mark.extended

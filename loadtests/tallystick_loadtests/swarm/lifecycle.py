@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from locust import LoadTestShape, User, events
+from locust import LoadTestShape, User, events, runners
 from locust.exception import StopTest
 
 from tallystick_loadtests.errors import BenchError, SetupFailedError
@@ -22,6 +22,8 @@ from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify
 from tallystick_loadtests.swarm.users import BulkUser, Load
 
 USERS_PER_CONSUMER = 8
+# Locust drops a worker after 3, which a saturated machine exceeds. Workers send one each second.
+MAX_MISSED_HEARTBEATS = 30
 
 
 class Steps(LoadTestShape):
@@ -199,6 +201,7 @@ def finish_stopping(environment: Any, **_: object) -> None:  # noqa: ANN401 - lo
 
 def add_listeners(consumer: type[User]) -> None:
     """Connects this module to Locust. `--consumers` sets the number of `consumer` users."""
+    runners.HEARTBEAT_LIVENESS = MAX_MISSED_HEARTBEATS
     events.init_command_line_parser.add_listener(add_options)
     events.init.add_listener(save_before_checks)
     stop_gracefully(prepare=find_load)
