@@ -260,7 +260,8 @@ class ReplicaMetrics:
             "follower_lag_entries",
             "peer",
             "Number of log entries that a follower or learner has not acknowledged. Only the "
-            "leader reports it",
+            "leader reports it. For a peer that it has not reached since its election, it "
+            "counts only later entries",
         )
         self.elections = Counter(
             "tallystick_elections_won", "Times this node became leader", registry=registry

@@ -65,3 +65,25 @@ async def test_the_leader_reports_members_connections_and_lag(tmp_path: Path) ->
         assert lag(other, stopped) is None
     finally:
         await cluster.stop()
+
+
+@pytest.mark.thorough
+async def test_a_new_leader_counts_a_stopped_nodes_lag_from_its_election(tmp_path: Path) -> None:
+    def lag() -> float | None:
+        labels = {"peer": str(former.raft_id)}
+        return leader.metrics.registry.get_sample_value("tallystick_follower_lag_entries", labels)
+
+    cluster = Cluster(tmp_path)
+    try:
+        await cluster.start()
+        former = await cluster.leader()
+        await cluster.until_all_have(await cluster.commit(20))
+        await former.stop()
+        leader = await cluster.leader()
+        await cluster.until(lambda: lag() is not None)
+        before = lag()
+        assert before <= 1  # the new term's empty entry
+        await cluster.commit(5)
+        await cluster.until(lambda: lag() >= before + 5)
+    finally:
+        await cluster.stop()

@@ -199,6 +199,8 @@ class ClusterHealth:
         for leader in [statuses[each] for each in leaders & ready & statuses.keys()]:
             details = self.details.get(leader.raft_id)
             for peer in (each for each in leader.peers if each.raft_id not in statuses):
+                if not (peer.connected or peer.match_index):
+                    continue  # its lag is unknown, because an election resets `match_index`
                 lag = self.lag[peer.raft_id] = max(0, leader.commit_index - peer.match_index)
                 is_responsive = peer.connected and not (
                     details and peer.raft_id in details.silent_peers

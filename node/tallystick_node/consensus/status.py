@@ -75,12 +75,26 @@ def get_status(
 
 async def export_forever(read: Callable[[], ReplicaStatus], metrics: ReplicaMetrics) -> None:
     """Copies the status into the metrics, because the scraping thread must not use the core."""
+    term = term_start_index = 0
     while True:
         status = read()
+        if status.role is Role.LEADER and status.term != term:
+            term, term_start_index = status.term, status.last_index
         metrics.peers_connected.set(sum(peer.connected for peer in status.peers))
         metrics.voters.set(status.voter_count)
         metrics.learners.set(status.learner_count)
         followers = status.peers if status.role is Role.LEADER else ()
-        lag = {str(peer.raft_id): status.last_index - peer.match_index for peer in followers}
+        lag = {
+            str(peer.raft_id): status.last_index - _assumed_index(peer, term_start_index)
+            for peer in followers
+        }
         metrics.lag.read = lag.copy
         await asyncio.sleep(VITALS_INTERVAL_S)
+
+
+def _assumed_index(peer: PeerProgress, term_start_index: int) -> int:
+    """Returns the last index that a peer may have.
+
+    An election resets `match_index` to 0, which says nothing about a peer that is unreachable.
+    """
+    return peer.match_index if peer.match_index or peer.connected else term_start_index

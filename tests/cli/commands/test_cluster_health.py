@@ -71,6 +71,17 @@ def test_health_summary_reports_each_problem(
         assert expected in found
 
 
+@pytest.mark.parametrize(
+    ("connected", "match_index", "lag"), [(False, 0, None), (False, 3_000, 2_000), (True, 0, 5_000)]
+)
+def test_a_lag_is_reported_only_if_the_leader_has_reached_the_peer(connected, match_index, lag):
+    leader = node(1)
+    peers = [replace(x, connected=connected, match_index=match_index) for x in leader.status.peers]
+    health = ClusterHealth([replace(leader, status=replace(leader.status, peers=peers))], None)
+    assert (health.lag.get(3), health.active) == (lag, {1})
+    assert any("entries behind" in each for each in health.problems(3_600)) == (lag is not None)
+
+
 @pytest.mark.usefixtures("market")
 def test_status_checks_nodes_that_do_not_report_their_health(run: Run) -> None:
     ran = run("status", "--check", "--json")
