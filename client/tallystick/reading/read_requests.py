@@ -85,6 +85,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 _LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
 _LEAST_TOKEN_LIFE_S: Final = limits.READ_TOKEN_LIFETIME_S - limits.READ_TOKEN_REUSE_S
+_TIMER_SLACK_S: Final = 0.005  # a timer can fire this much before the deadline
 
 _Row = TypeVar("_Row", bound=Row)
 _HasRows = TypeVar(
@@ -416,6 +417,7 @@ class Reader:
         attempts: ReadAttempts[Response] = ReadAttempts()
         archive_error: TallystickError | None = None  # says more than a later attempt's timeout
         slow_error: TallystickError | None = None  # likewise
+        cause: TallystickError | None = None
         lost_count = 0  # of responses that the log is lost, which need not hold for every node
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
@@ -445,8 +447,11 @@ class Reader:
             if address is None:
                 self._pool.on_failure(node)
             delay_s = backoff.next_delay_s()
-            left_s = give_up_at - loop.time()
+            had_little_time, left_s = left_s < attempt_s, give_up_at - loop.time()
+            # An attempt that the deadline has cut short says nothing about its node.
+            is_cut_short = had_little_time and left_s < _TIMER_SLACK_S
+            cause = cause if cause and is_cut_short else failure
             if late_response := await attempts.wait(min(delay_s, left_s)):
                 return late_response
             if delay_s >= left_s or lost_count >= len(self._pool.addresses):
-                raise archive_error or slow_error or failure
+                raise archive_error or slow_error or cause
