@@ -159,7 +159,9 @@ async def test_providers_run_a_node_each_and_a_gateway_on_sqlite_pauses(cluster,
         paid = len(callers.costs)
         await until_async(lambda: len(callers.costs) > paid, "a call after the restart")
     print(f"Calls were refused for {callers.failures[-1][0] - callers.failures[0][0]:.1f} s.")
-    assert {type(error) for _, error in callers.failures} == {aiohttp.ClientConnectorError}
+    # A connection that the Service still forwards to the deleted pod can time out instead.
+    kinds = {type(error) for _, error in callers.failures} - {aiohttp.ConnectionTimeoutError}
+    assert kinds == {aiohttp.ClientConnectorError}
     assert len(callers.costs) == len(model.asked)
     await check_balance(cluster, "c", callers)
 
