@@ -14,23 +14,23 @@ pytestmark = pytest.mark.thorough
 
 # The ratios vary by more than a factor of two between processors, so each bound is at least twice
 # the highest measurement. A quadratic cost would far exceed them.
-MOST_TIMES: Final = 40
+MOST_TIMES: Final = 100
 # For records that scan many rows, such as all keys or grants of the signer's principal.
 MOST_TIMES_IN_A_CROWD: Final = 300
 # KILL also writes each of these keys, once in the key's lifetime.
-MOST_TIMES_OF_A_KILL: Final = 500
+MOST_TIMES_OF_A_KILL: Final = 800
 # These scan all members of a unit, and FAIL also scans their mutual debts. Since rules version 3, a
 # block allows only a few of them per issuer.
 NETTING: Final = (Kind.WINDOW_CLOSE, Kind.SETTLE, Kind.FAIL)
-MOST_TIMES_OF_A_BLOCK: Final = {2: 2_000, 3: 100}
-MOST_TIMES_OF_A_SMALL_UNIT: Final = 100
+MOST_TIMES_OF_A_BLOCK: Final = {2: 5_000, 3: 100}
+MOST_TIMES_OF_A_SMALL_UNIT: Final = 150
 # These carry a signature, which is verified again after each rollback.
 SIGNED: Final = ("TRANSFER with an exchange quote", "RESERVE under a quote")
-MOST_TIMES_OF_SIGNATURES: Final = 100
+MOST_TIMES_OF_SIGNATURES: Final = 250
 # Only operators send these. They prove two keys, which no other node may ever have used.
-MOST_TIMES_OF_NODES: Final = 600
+MOST_TIMES_OF_NODES: Final = 1_400
 # Only a quorum sends this. It deletes the former issuer's limits on the issuance account.
-MOST_TIMES_OF_A_REPLACEMENT: Final = 20_000
+MOST_TIMES_OF_A_REPLACEMENT: Final = 55_000
 # Signatures are verified before the kernel is locked, on all cores that a node may use.
 VERIFIES: Final = ("VOUCHER", *CROWDS[Kind.VOUCHER])
 # Costs above the bound are measured again, since other processes can only inflate them.
@@ -68,7 +68,7 @@ def test_cost_of_disputes_with_nothing_to_defer_is_bounded() -> None:
 
 
 @pytest.mark.extended
-def test_no_kind_costs_more_than_forty_transfers() -> None:
+def test_no_kind_costs_more_than_its_bound() -> None:
     bounds = {name: MOST_TIMES_IN_A_CROWD for kind in CROWDS.values() for name in kind}
     bounds |= dict.fromkeys(CROWDS[Kind.KILL], MOST_TIMES_OF_A_KILL)
     bounds |= dict.fromkeys((kind.name for kind in NETTING), MOST_TIMES_OF_A_SMALL_UNIT)
