@@ -27,6 +27,7 @@ from tallystick.errors import ConfigurationError
 _TURN_TIMEOUT_S: Final = 1.0
 _END_TIMEOUT_S: Final = 0.5
 _POLL_S: Final = 0.005
+_COLLECTIONS: Final = 3  # a channel becomes garbage only once its cancelled calls have ended
 _TURNS_TO_CANCEL: Final = 4  # loop iterations until a cancelled task releases its channel
 # The name prefixes of gRPC's threads, including its shutdown thread.
 _GRPC_THREADS: Final = ("event_engine", "grpc_", "lifeguard")
@@ -90,6 +91,8 @@ class _ForkHandlers:
         self.lost_grpc = self.lost_grpc or self._grpc_runs
         self.process_id = os.getpid()
         _ALL.clear()
+        if self._grpc_runs:
+            _leak_channels()
 
 
 _PROCESS: Final = _ForkHandlers()
@@ -161,14 +164,27 @@ def _do_nothing() -> None:
 
 def _grpc_outlives_wait(patience_s: float) -> bool:
     """Whether gRPC's threads are still running after up to `patience_s` seconds."""
-    if patience_s and _is_grpc_running():
-        gc.collect()  # exception tracebacks keep channels alive
-    give_up_at = time.monotonic() + patience_s
-    while _is_grpc_running():
-        if time.monotonic() >= give_up_at:
-            return True
-        time.sleep(_POLL_S)
-    return False
+    for _ in range(_COLLECTIONS if patience_s else 0):
+        if not _is_grpc_running():
+            return False
+        gc.collect()  # reference cycles keep channels alive
+        give_up_at = time.monotonic() + patience_s / _COLLECTIONS
+        while _is_grpc_running() and time.monotonic() < give_up_at:
+            time.sleep(_POLL_S)
+    return _is_grpc_running()
+
+
+def _leak_channels() -> None:
+    """Keeps a child from ever freeing the gRPC channels that it inherited, even when it exits.
+
+    Freeing the last one removes gRPC from the event loop's selector, which the parent shares, and
+    then waits forever for a thread that only the parent has.
+    """
+    import ctypes  # noqa: PLC0415 - for a quick start
+
+    for each in gc.get_objects():
+        if type(each).__name__ == "AioChannel":
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object(each))
 
 
 def _is_grpc_running() -> bool:

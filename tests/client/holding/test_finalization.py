@@ -204,8 +204,8 @@ def stream(client):
 before = psutil.Process().num_fds()
 for _ in range(20):
     list(stream(ts.Client.from_profile(home, key=acme)))
-gc.collect()
 while psutil.Process().num_fds() > before + 3:
+    gc.collect()
     time.sleep(0.05)
 
 unfinished = stream(client)

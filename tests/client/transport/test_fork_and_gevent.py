@@ -70,6 +70,27 @@ print({in_child(ask) for _ in range(12)}, flush=True)  # of a few, all may be lu
 waiting.join()
 print(in_child(ask), ask())
 """
+# A call that is being cancelled keeps its connection in the same way, for a moment.
+CONNECTION_KEPT = """
+import gc, signal
+
+gc.disable()
+ask()
+kept = [blocking._connection.pool.target]
+"""
+FREED_DURING_THE_FORK = """
+gc.callbacks.append(lambda phase, _: phase == "stop" and kept.clear())
+print(in_child(ask), ask())
+"""
+FREED_IN_THE_CHILD = """
+for clean_up in (gc.collect, lambda: None):
+    if not os.fork():
+        signal.alarm(30)
+        kept.clear()
+        clean_up()
+        sys.exit()
+    print(os.wait()[1], ask())
+"""
 GREEN = """
 from gevent import monkey
 monkey.patch_all()
@@ -162,6 +183,20 @@ async def test_streams_open_in_later_loops_and_processes(cluster: FakeCluster) -
     process = await run(cluster, FORKING + STREAMS)
     said, _ = await process.communicate()
     assert said.decode().split() == ["1"] * 6
+
+
+@pytest.mark.thorough
+async def test_a_fork_waits_for_a_connection_that_is_freed_late(cluster: FakeCluster) -> None:
+    process = await run(cluster, FORKING + CONNECTION_KEPT + FREED_DURING_THE_FORK)
+    said, _ = await process.communicate()
+    assert said.decode().split() == ["1", "1"]
+
+
+@pytest.mark.thorough
+async def test_a_child_that_inherits_a_connection_can_exit(cluster: FakeCluster) -> None:
+    process = await run(cluster, FORKING + CONNECTION_KEPT + FREED_IN_THE_CHILD)
+    said, _ = await process.communicate()
+    assert said.decode().split() == ["0", "1"] * 2
 
 
 async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
