@@ -39,6 +39,9 @@ def compile_modules(paths):
 def run_pytest(plugin, arguments, **variables):
     variables |= {"PYTHONPATH": workspace.FOLDER / "startup", "MUTATION_CODE": workspace.CODE}
     command = [sys.executable, "-m", "pytest", "-q", "-p", f"tests.mutation.{plugin}", *arguments]
+    # Once a wheel's build has left its metadata in the checkout, pytest would rewrite the product's
+    # assertions as a plugin's, and load those modules without their mutants.
+    command.append("--assert=plain")
     return subprocess.call(command, cwd=ROOT, env=os.environ | variables)
 
 
