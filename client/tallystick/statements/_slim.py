@@ -54,8 +54,9 @@ _INCREMENTAL_VACUUM: Final = 2
 _IDS: Final = ("account", "side", "counterparty", "customer", "model", "end_user")
 _NUMBER: Final = {x: f"(SELECT number FROM id WHERE value = x.{x})" for x in _IDS}  # noqa: S608
 _OF_CHARGE: Final = "account = x.account AND timestamp_ns = x.start_ns"
-# `sponsored` is unused, but the console of 0.9.0 cannot write its file without it.
+# The console of 0.9.0 cannot write its file with the fence, or without the unused `sponsored`.
 _CONVERT: Final = f"""
+DROP TRIGGER IF EXISTS fence;
 ALTER TABLE meta ADD COLUMN zone TEXT NOT NULL DEFAULT '';
 ALTER TABLE account ADD COLUMN postings_from_ns INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE account ADD COLUMN charges_from_ns INTEGER NOT NULL DEFAULT 0;

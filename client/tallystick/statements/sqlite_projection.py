@@ -45,20 +45,18 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
 _SCHEMA_VERSION: Final = 11
-# It also has the table `sponsored`. Dropping that stops a process of 0.9.0 that has the file open,
-# and that would miss grants and book returned transfers as refunds of charges.
-_PREVIOUS_VERSION: Final = 8
+_PREVIOUS_VERSION: Final = 8  # it also has the table `sponsored`
 _SLIM_VERSION: Final = 9
 _MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0
 _MAX_INTEGER: Final = 2**63 - 1
 _BUSY_S: Final = 120  # long enough for another process to migrate a large file
 _BUSY_RETRY: Final = timedelta(milliseconds=10)
 # In WAL mode, NORMAL can lose the last pages in a power failure, and they are then read again.
-# The page count is SQLite's maximum, which gives 17.6 TB.
+# The page count is SQLite's maximum, which gives 17.6 TB. The fence needs a trusted schema.
 _PRAGMAS: Final = """
 PRAGMA synchronous = NORMAL; PRAGMA temp_store = MEMORY;
 PRAGMA wal_autocheckpoint = 16384; PRAGMA journal_size_limit = 67108864;
-PRAGMA max_page_count = 4294967294;
+PRAGMA max_page_count = 4294967294; PRAGMA trusted_schema = ON;
 """
 _BOOKING_CACHE: Final = "PRAGMA cache_size = -16384"  # in KiB; readers keep the default of 2 MB
 _AMOUNT_BYTES: Final = 16
@@ -113,6 +111,13 @@ INSERT INTO origin SELECT account, hold, '', x'', x'', 0, x'', x'', lines, is_ov
 WHERE true ON CONFLICT (account, origin)
 DO UPDATE SET lines = excluded.lines, is_over = excluded.is_over;
 DROP TABLE counted
+"""
+# A process of an earlier release that still has a migrated file open would book returned transfers
+# as refunds of charges. It lacks this function, so each of its bookings fails and is rolled back.
+_FENCE_FUNCTION: Final = "needs_tallystick_0_10"
+_CREATE_FENCE: Final = f"""
+CREATE TRIGGER IF NOT EXISTS fence BEFORE UPDATE OF resume_ns ON account
+BEGIN SELECT {_FENCE_FUNCTION}(); END
 """
 _REWIND: Final = """
 DELETE FROM posting WHERE account = :account AND timestamp_ns >= :ns;
@@ -195,6 +200,7 @@ class Projection:
                 Path(path).touch(mode=0o600)
             self._db = sqlite3.connect(path, timeout=_BUSY_S, isolation_level=None)
             self._db.executescript(_PRAGMAS)
+            self._db.create_function(_FENCE_FUNCTION, 0, lambda: None)
             with self.snapshot():
                 version = self._schema_version()
             self._enable_wal()
@@ -273,6 +279,8 @@ class Projection:
             self._run("".join(f"DROP TABLE IF EXISTS {each};" for each in (*_TABLES, "counted")))
             self._run(_SCHEMA + _ADDITIONS)
             self._db.execute("INSERT INTO meta VALUES (?, ?)", (_SCHEMA_VERSION, self._ledger_id))
+        if 0 < version <= _PREVIOUS_VERSION:
+            self._db.execute(_CREATE_FENCE)
 
     def _rebook_returned_transfers(self) -> None:
         for account in self.accounts():

@@ -1,7 +1,7 @@
 """The slim file for bills agrees with the full cache, through restores and other writers."""
 
 import sqlite3
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import asdict, replace
 from random import Random
 from types import SimpleNamespace
@@ -490,6 +490,21 @@ def test_an_earlier_release_cannot_misread_a_converted_file(tmp_path, cache, out
         for table in outdated:
             with pytest.raises(sqlite3.OperationalError, match="no such table"):
                 old._db.execute(f"SELECT * FROM {table}")
+
+
+def test_an_earlier_release_can_book_into_a_converted_file_only_for_the_console(tmp_path):
+    opened = session(tmp_path, sales(2).entries)
+    path, booking = Cache.FULL.path(opened), "UPDATE account SET resume_ns = resume_ns"
+    open_as_0_9(Cache.FULL, opened).close()
+    with closing(sqlite3.connect(path, isolation_level=None)) as old:
+        old.execute(booking)
+        with Cache.FULL.open(opened) as kept:
+            catch_up(opened.client, kept, [SHOP])
+        with pytest.raises(sqlite3.OperationalError, match="no such function"):
+            old.execute(booking)
+    SlimProjection(path, LEDGER, _slim.Retention()).close()
+    with closing(sqlite3.connect(path, isolation_level=None)) as old_console:
+        assert old_console.execute(booking).rowcount == 1
 
 
 @pytest.mark.parametrize("cache", Cache)
