@@ -209,7 +209,8 @@ class Projection:
                     self._upgrade()
                     for account in self.accounts():
                         _corrections.rebook(Tables(self._db, account))
-            elif version == _SLIM_VERSION:  # which a console of 0.9.0 can still write
+            elif version == _SLIM_VERSION:
+                # A console of 0.9.0 may have written it. The gateway's lock keeps it out by now.
                 self._rebook_returned_transfers()
         except (sqlite3.Error, OSError) as error:
             raise ConfigurationError(f"Failed to open {path}: {error}.") from error

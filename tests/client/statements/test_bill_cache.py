@@ -19,6 +19,7 @@ from tests.client.statements.projections import (
     SMALL,
     booked,
     slim,
+    write_released,
 )
 
 from tallystick.errors import ArchiveUnavailable, ConfigurationError
@@ -492,10 +493,15 @@ def test_an_earlier_release_cannot_misread_a_converted_file(tmp_path, cache, out
                 old._db.execute(f"SELECT * FROM {table}")
 
 
-def test_an_earlier_release_can_book_into_a_converted_file_only_for_the_console(tmp_path):
+@pytest.mark.parametrize("schema", [1, 4, 8])
+def test_an_earlier_release_can_book_into_a_converted_file_only_for_the_console(tmp_path, schema):
     opened = session(tmp_path, sales(2).entries)
     path, booking = Cache.FULL.path(opened), "UPDATE account SET resume_ns = resume_ns"
-    open_as_0_9(Cache.FULL, opened).close()
+    with booked(Calls()) if schema == 4 else open_as_0_9(Cache.FULL, opened) as earlier:
+        if schema == 4:
+            write_released(path, earlier)
+        else:
+            earlier._db.execute("UPDATE meta SET version = ?", (schema,))
     with closing(sqlite3.connect(path, isolation_level=None)) as old:
         old.execute(booking)
         with Cache.FULL.open(opened) as kept:
