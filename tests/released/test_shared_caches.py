@@ -1,7 +1,6 @@
 """A running program of 0.9.0 cannot misbook into a cache that today's code has converted."""
 
 import os
-import pickle
 import subprocess
 import sys
 from dataclasses import replace
@@ -19,16 +18,12 @@ from tallystick_ledger.records import Transfer
 
 pytestmark = pytest.mark.thorough
 
-# Like `follow`, it books page after page on one connection, which keeps its prepared statements.
-FOLLOWER = """
-import pickle, sys
-cache, arguments, account, owner, unit = pickle.load(sys.stdin.buffer)
-with cache(*arguments) as kept:
-    kept.add(account, owner, unit)
-    for _ in range(2):
-        kept.book(account, pickle.load(sys.stdin.buffer), 0)
-        print("booked", flush=True)
-"""
+RETENTIONS = {"statements": None, "bills": Retention(keep_days=None), "console": Retention()}
+
+
+def open_cache(path, kind):
+    retention = RETENTIONS[kind]
+    return SlimProjection(path, LEDGER, retention) if retention else Projection(path, LEDGER)
 
 
 def sale_and_returned_transfer():
@@ -42,31 +37,37 @@ def sale_and_returned_transfer():
     return sale, calls.entries
 
 
-@pytest.mark.parametrize(
-    ("cache", "options", "goes_on"),
-    [
-        (Projection, (), False),
-        (SlimProjection, (Retention(keep_days=None),), False),
-        (SlimProjection, (Retention(),), True),
-    ],
-    ids=["statements", "bills", "console"],
-)
-def test_a_returned_transfer_does_not_lower_sales(tmp_path, cache, options, goes_on):
-    arguments = (tmp_path / "cache", LEDGER, *options)
-    sale, history = sale_and_returned_transfer()
+def follow(path, kind):
+    """Runs under 0.9.0. It books on one connection, which keeps its prepared statements."""
+    with open_cache(path, kind) as kept:
+        kept.add(SHOP, OWNER, UNIT)
+        for entries in sale_and_returned_transfer():
+            kept.book(SHOP, entries, 0)
+            print("booked", flush=True)
+            sys.stdin.readline()
+
+
+@pytest.mark.parametrize("kind", RETENTIONS)
+def test_a_returned_transfer_does_not_lower_sales(tmp_path, kind, repository_root):
+    path = tmp_path / "cache"
     with subprocess.Popen(
-        [sys.executable, "-P", "-c", FOLLOWER],
+        [sys.executable, "-m", "tests.released.test_shared_caches", path, kind],
+        cwd=repository_root,
         env=os.environ | {"PYTHONPATH": python_sources(RELEASES["0.9.0"])},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        bufsize=0,
+        text=True,
     ) as old:
-        old.stdin.write(pickle.dumps((cache, arguments, SHOP, OWNER, UNIT)) + pickle.dumps(sale))
-        assert old.stdout.readline() == b"booked\n", old.stderr.read().decode()
-        cache(*arguments).close()
-        output, errors = old.communicate(pickle.dumps(history))
-    with cache(*arguments) as kept:
-        kept.book(SHOP, history, 0)
+        assert old.stdout.readline() == "booked\n", old.stderr.read()
+        open_cache(path, kind).close()
+        output, errors = old.communicate("\n")
+    with open_cache(path, kind) as kept:
+        kept.book(SHOP, sale_and_returned_transfer()[1], 0)
         assert reports.net_amounts(kept, Selection([SHOP]), Dimension.CUSTOMER) == {(UNIT, ACME): 7}
-    assert (output == b"booked\n", b"OperationalError" in errors) == (goes_on, not goes_on)
+    goes_on = kind == "console"
+    assert (output == "booked\n", "OperationalError" in errors) == (goes_on, not goes_on)
+
+
+if __name__ == "__main__":
+    follow(*sys.argv[1:])
