@@ -3,10 +3,9 @@
 import os
 import subprocess
 import sys
-from dataclasses import replace
 
 import pytest
-from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls, an_id
+from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls
 from tests.client.statements.projections import ACME, KEY, SMALL
 from tests.released.programs import RELEASES, python_sources
 
@@ -14,7 +13,6 @@ from tallystick.statements import reports
 from tallystick.statements._slim import Retention, SlimProjection
 from tallystick.statements.reports import Dimension, Selection
 from tallystick.statements.sqlite_projection import DAY_NS, Projection
-from tallystick_ledger.records import Transfer
 
 pytestmark = pytest.mark.thorough
 
@@ -30,9 +28,7 @@ def sale_and_returned_transfer():
     calls = Calls()
     calls.charge(DAY_NS, ACME, 7, SMALL, KEY)
     sale = [*calls.entries]
-    number = calls.refund(2 * DAY_NS, ACME, 1, 1)
-    data = Transfer(ACME, SHOP, 100).encode(an_id(1))
-    calls.entries[-1] = replace(calls.entries[-1], data=data, effects=())
+    number = calls.transfer(2 * DAY_NS, ACME, 100)
     calls.refund(3 * DAY_NS, ACME, 30, number)
     return sale, calls.entries
 

@@ -13,6 +13,7 @@ from tallystick_ledger.records import (
     Refund,
     Reserve,
     ServedUsage,
+    Transfer,
 )
 from tallystick_ledger.results import Cause, Effect
 
@@ -44,6 +45,9 @@ class Calls:
         )
         source = CaptureSource.PROVIDER_REPORTED
         return self._add(at_ns, Capture(hold, amount, source, final=True, usage=usage), effects)
+
+    def transfer(self, at_ns, customer, amount):
+        return self._add(at_ns, Transfer(customer, self.account, amount), ())
 
     def refund(self, at_ns, customer, amount, cited):
         effect = Effect(Cause.REFUND, 0, self.account, customer, amount, NO_ID)

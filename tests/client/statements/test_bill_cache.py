@@ -36,7 +36,6 @@ from tallystick_cli.support import history_cache
 from tallystick_cli.support.history_cache import Cache, caches_for_bills, current_projection
 from tallystick_ledger.encoding.continuation_records import cont_hash
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.state_rows import AccountFlags
 
@@ -171,9 +170,7 @@ def test_a_grant_keeps_its_payer_only_if_their_charge_survives_a_restore():
 @pytest.mark.parametrize("is_of_0_9", [False, True])
 def test_a_returned_transfer_is_not_revenue(tmp_path, cache, is_of_0_9, monkeypatch):
     calls = sales(2)  # for 1 and 9, of which 1 is refunded
-    number = calls.refund(START_NS + DAY_NS, ACME, 1, 1)
-    data = Transfer(ACME, SHOP, 100).encode(an_id(1))
-    calls.entries[-1] = replace(calls.entries[-1], data=data, effects=())
+    number = calls.transfer(START_NS + DAY_NS, ACME, 100)
     refund = calls.refund(START_NS + 40 * DAY_NS, ACME, 30, number)
     opened = session(tmp_path, calls.entries)
     with open_as_0_9(cache, opened) if is_of_0_9 else cache.open(opened) as kept:
