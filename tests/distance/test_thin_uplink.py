@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 from tests.apps.gateway.processes import ACME, add_parties, whose
@@ -19,6 +20,7 @@ from tallystick import (
     Signer,
     Transfer,
 )
+from tallystick.base import batches
 from tallystick.texts.address_book import load_book
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_admin.node_status import all_statuses
@@ -47,13 +49,20 @@ class Payout:
     async def paid(self):
         return await self.client.accounts.balance(self.payee)
 
-    async def first_paid(self, paying):
-        """Waits until a running payout has paid some rows, or raises its error."""
-        while not (paid := await self.paid()):
-            if paying.done():
-                paying.result()
-            await asyncio.sleep(0.05)
-        return paid
+    async def pay_disturbed(self, rows, disturb, **options):
+        """Calls `disturb` at the first receipt. Polling the balance could miss the whole payout."""
+        commit = batches._commit
+
+        async def commit_and_disturb(*arguments):
+            committed = await commit(*arguments)
+            if batches._commit is not commit:
+                patch.undo()
+                disturb()
+            return committed
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(batches, "_commit", commit_and_disturb)
+            return await self.pay(rows, **options)
 
 
 @pytest.fixture(scope="module")
@@ -185,13 +194,11 @@ async def test_a_repeated_payout_finds_each_row(connect, rows, mbit_per_s, adapt
 async def test_an_interrupted_adaptive_payout_resumes(connect, network):
     rows, keys = 5_000, new_keys(5_000)
     async with connect(2, valid_for_s=6) as payout:
-        paying = asyncio.create_task(
-            payout.pay(rows, idempotency_keys=keys, adaptive=True, deadline_s=3)
-        )
-        await payout.first_paid(paying)
-        network.set_client_bandwidth(0.01)
+        choke = partial(network.set_client_bandwidth, 0.01)
         with pytest.raises(BatchInterrupted) as caught:
-            await paying
+            await payout.pay_disturbed(
+                rows, choke, idempotency_keys=keys, adaptive=True, deadline_s=3
+            )
         network.set_client_bandwidth(None)
         statuses = [row.status for row in caught.value.rows]
         while RowStatus.UNKNOWN in statuses:
@@ -210,10 +217,7 @@ async def test_an_adaptive_payout_survives_its_distant_leader(connect, layout, n
     async with connect(4) as payout:
         move_apart(network)
         leader = (await payout.client.status(payout.client.endpoints[-1])).raft_id
-        paying = asyncio.create_task(payout.pay(rows, adaptive=True))
-        assert await payout.first_paid(paying) < rows
-        kill_node(layout, leader)
-        result = await paying
+        result = await payout.pay_disturbed(rows, partial(kill_node, layout, leader), adaptive=True)
         assert await payout.paid() == rows
     assert len(result) > 1
     assert [row.sequence for row in result.rows] == [
