@@ -51,12 +51,15 @@ class Payout:
 
     async def pay_disturbed(self, rows, disturb, **options):
         """Calls `disturb` at the first receipt. Polling the balance could miss the whole payout."""
-        commit = batches._commit
+        commit, sent_rows, is_disturbed = batches._commit, 0, False
 
-        async def commit_and_disturb(*arguments):
-            committed = await commit(*arguments)
-            if batches._commit is not commit:
-                patch.undo()
+        async def commit_and_disturb(connection, records, *arguments):
+            nonlocal sent_rows, is_disturbed
+            sent_rows += len(records) // RECORD_BYTES
+            committed = await commit(connection, records, *arguments)
+            if not is_disturbed:
+                is_disturbed = True
+                assert sent_rows < rows, "the payout must still be unfinished"
                 disturb()
             return committed
 
