@@ -25,8 +25,8 @@ from tallystick_cluster.layout import free_addresses
 
 pytestmark = [pytest.mark.agents, pytest.mark.extended, pytest.mark.cluster]
 PRICES = {Codex: ("11", "55"), CodexWithToolSearch: ("5.5", "33"), ClaudeCode: ("5.5", "27.5")}
-# DashScope's prices for input, cached input and output, by the longest prompt of each band.
-QWEN_PRICES = {32_000: "1 0.1 5", 128_000: "1.8 0.18 9", 256_000: "3 0.3 15"}
+# DashScope's prices for input, implicitly cached input and output, by each band's longest prompt.
+QWEN_PRICES = {32_000: "1 0.2 5", 128_000: "1.8 0.36 9", 256_000: "3 0.6 15"}
 # Patterns for what the vendor receives differently through the gateway, by the reason.
 DIFFERENCES = {
     "the gateway makes its own request, with the seller's key": """
