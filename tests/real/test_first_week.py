@@ -149,6 +149,7 @@ def seller_helps_and_closes(shop, seller, leaked):
 
 def seller_changes_prices_and_accepts_a_provider(seller, llama, folder):
     click(seller, "link", "Your models")
+    click(seller, "link", "smol")
     submit(seller, "Save", output="250")
     click(seller, "link", "Providers")
     seller.get_by_label("Name", exact=True).fill("lab")
