@@ -11,7 +11,7 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.building.draft import Draft, build
-from tallystick.errors import ProtocolError
+from tallystick.errors import AlreadyExists, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.price_comparison import RegisteredName
 from tallystick.reading.row_codec import id_batches
@@ -150,7 +150,7 @@ class Names(Resource):
         """Returns the IDs of the given names, registering any that are missing.
 
         The signer's own names are preferred, then those of the principals in `of`, in order. The
-        call is idempotent.
+        call is idempotent, also while other processes make it.
 
         Args:
             wanted: `(kind, text)` pairs.
@@ -166,27 +166,42 @@ class Names(Resource):
         texts = sorted({(kind, require_name_size(text)) for kind, text in wanted})
         # Prefer a name registered exactly as requested, and otherwise use its composed form.
         plain = {each: (each[0], composed(each[1])) for each in texts}
-        asked = sorted({*texts, *plain.values()})
         whose = [
             (signer or self._connection.signers.default).principal,
             *map(self._ids.principal, of),
         ]
-        found: dict[tuple[NameKind, str], NameId] = {}
-        for kind in sorted({kind for kind, _ in asked}):
-            there = await self.find(
-                kind, [t for k, t in asked if k is kind], signer=signer, deadline_s=deadline_s
-            )
-            for owner in reversed(whose):
-                found |= {(kind, each.text): each.id for each in there if each.owner == owner}
-        missing = sorted({plain[each] for each in texts if each not in found} - found.keys())
-        records = [build(Name, kind, require_distinct(text)) for kind, text in missing]
-        for start in range(0, len(records), _NAMES_PER_ENVELOPE):
-            part = slice(start, start + _NAMES_PER_ENVELOPE)
-            made, _ = await self._connection.make(
-                partial(_add_names, records[part]), signer, deadline_s, atomic=True
-            )
-            found |= dict(zip(missing[part], made, strict=True))
+        find_owned = partial(self._find_owned, {*texts, *plain.values()}, whose, signer, deadline_s)
+        found = await find_owned()
+        while missing := sorted({plain[x] for x in texts if x not in found} - found.keys()):
+            records = [build(Name, kind, require_distinct(text)) for kind, text in missing]
+            try:
+                for start in range(0, len(records), _NAMES_PER_ENVELOPE):
+                    part = slice(start, start + _NAMES_PER_ENVELOPE)
+                    made, _ = await self._connection.make(
+                        partial(_add_names, records[part]), signer, deadline_s, atomic=True
+                    )
+                    found |= dict(zip(missing[part], made, strict=True))
+            except AlreadyExists:  # another call has registered one of them meanwhile
+                known_count, found = len(found), found | await find_owned()
+                if len(found) == known_count:
+                    raise
         return {each: found[each] if each in found else found[plain[each]] for each in texts}
+
+    async def _find_owned(
+        self,
+        wanted: set[tuple[NameKind, str]],
+        owners: Sequence[PrincipalId],
+        signer: Signer | None,
+        deadline_s: float | None,
+    ) -> dict[tuple[NameKind, str], NameId]:
+        """Returns those of the wanted names that `owners` have registered. Earlier owners win."""
+        found: dict[tuple[NameKind, str], NameId] = {}
+        for kind in sorted({kind for kind, _ in wanted}):
+            texts = sorted(text for each, text in wanted if each is kind)
+            there = await self.find(kind, texts, signer=signer, deadline_s=deadline_s)
+            for owner in reversed(owners):
+                found |= {(kind, each.text): each.id for each in there if each.owner == owner}
+        return found
 
 
 def _add_names(records: list[Name], draft: Draft) -> list[NameId]:

@@ -1,5 +1,6 @@
 """Reading cards and names, comparing offers, and billing holds by usage."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -47,6 +48,14 @@ async def test_ensure_names_handles_large_batches(market: Market) -> None:
     first = await market.client.names.ensure(wanted)
     assert await market.client.names.ensure(wanted) == first
     assert len(await market.client.names(NameKind.LABEL, "label 01")) == 10
+
+
+async def test_concurrent_calls_ensure_the_same_names(market: Market) -> None:
+    wanted = [(NameKind.LABEL, text) for text in "abcd"]
+    parts = wanted[:1], wanted[1:2], wanted, wanted
+    found = await asyncio.gather(*map(market.client.names.ensure, parts))
+    ids = {(x.kind, x.text): x.id for x in await market.client.names(NameKind.LABEL)}
+    assert found == [{each: ids[each] for each in part} for part in parts]
 
 
 async def test_card_is_read_back_with_resolved_names(market: Market) -> None:
