@@ -260,8 +260,15 @@ def _merge(results: list[_FoundCalls], size: int) -> tuple[list[Call], int]:
 
 
 def _is_charge(entry: HistoryRecord) -> bool:
-    """A repeated CAPTURE has no effects, and one without usage is not a call."""
-    return entry.kind is Kind.CAPTURE and bool(entry.effects and entry.conts)
+    """Whether a record is a CAPTURE with usage that has moved money, or has ended a free call.
+
+    A repeated CAPTURE has no effects. Nor has a free call's, if grants had funded its whole hold.
+    """
+    if entry.kind is not Kind.CAPTURE or not entry.conts:
+        return False
+    if entry.effects:
+        return True
+    return isinstance(record := entry.record, Capture) and record.final and not record.amount
 
 
 def _calls_of_hold(payer: Payer, view: HistoryView, entries: list[HistoryRecord]) -> Iterator[Call]:
@@ -271,11 +278,14 @@ def _calls_of_hold(payer: Payer, view: HistoryView, entries: list[HistoryRecord]
         return
     if (reserve.payer_account, reserve.terms.end_user) != (payer.account, payer.tag):
         return
-    held, charged = int(reserve.maximum), 0
+    held, charged, has_ended = int(reserve.maximum), 0, False
     for entry in entries[1:]:
         held += added_to_hold(entry)
+        if has_ended and not entry.effects:  # a repeat of the final capture
+            continue
         if isinstance(record := entry.record, Capture) and _is_charge(entry):
             cost = billed(record.amount, held) - charged
             paid, charged = moved_amounts(entry, view.account).payer_share, charged + cost
             sold = reserve.payee_account, reserve.terms.model
             yield Call(entry.sequence, entry.timestamp_ns, record, *sold, cost, paid)
+            has_ended = record.final

@@ -16,7 +16,7 @@ from tallystick import ConnectionFailed, InsufficientFunds, LimitOf, NameKind, S
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.billing import allowances, spendable
 from tallystick_gateway.billing.grants import Funds, is_trial
-from tallystick_ledger.records import Extend, Reserve
+from tallystick_ledger.records import Capture, Extend, Reserve
 
 pytestmark = pytest.mark.usefixtures("long_deadlines")
 AUTO = {"max_output": 128_000, "default_output": "auto"}
@@ -131,6 +131,22 @@ async def test_a_new_grant_counts_until_it_expires(place, reads):
         assert (await place.chat(gateway)).status == 200
         place.pass_time(21)
         assert "No max_tokens would fit" in (await place.chat(gateway)).text
+
+
+@pytest.mark.parametrize("has_grant", [False, True])
+async def test_a_free_call_is_listed_once_whoever_funds_its_hold(place, has_grant):
+    market = place.market
+    history = market.client.history(market.payer_account, with_conts=True)
+    if has_grant:
+        await give(place, 5_000)
+    async with Gateway(place.settings({"prices": dict.fromkeys(PRICES, "free")})) as gateway:
+        receipts = [(await place.chat(gateway)).json["tallystick"]["receipt"] for _ in range(2)]
+        for record in [x.record async for x in history if isinstance(x.record, Capture)]:
+            repeated = {"final": True, "usage": record.usage, "signer": market.payee}
+            await market.client.holds.capture(record.hold, 0, **repeated)
+        assert len(place.sent(Capture)) == 4
+        calls = (await place.post(gateway, "calls", None)).json["data"]
+    assert [(x["receipt"], Decimal(x["cost"])) for x in calls] == [(x, 0) for x in receipts[::-1]]
 
 
 async def test_a_refusal_for_another_model_leaves_the_grant_usable(place):
