@@ -79,7 +79,7 @@ def test_swarm_runs_with_load_steps_and_workers(tmp_path: Path) -> None:
     options = ("--steps", "2,4", "--step-s", "2", "--workers", "2", "--bulk-users", "0")
     done = _run(tmp_path, *SWARM, "run", "--nodes", "1", *options)
     assert done.returncode == 0, done.stderr
-    summary = done.stdout.splitlines()[-1]
+    summary = done.stdout.splitlines()[-2]
     assert "and 0 bulk transfers/s by 4 users, 0 requests failed, 0 of " in summary
 
 

@@ -101,7 +101,7 @@ def test_documented_errors_and_policies_exist(document: str) -> None:
     assert {"Unpriced", "ImportPolicy", "UsageRefused"} <= set(named)
     unknown = {name for name in named if not hasattr(package, name)}
     assert unknown == {"BOOK"}  # an argument of the command
-    policies = re.findall(r"^\| `(\w+)` \| `--", document, re.MULTILINE)
+    policies = re.findall(r"^\| `(\w+)` \| (?:`--|\|)", document, re.MULTILINE)
     assert set(policies) == set(package.ImportPolicy.__dataclass_fields__)
 
 

@@ -112,7 +112,8 @@ def test_only_statements_of_past_periods_are_final(layout: ClusterLayout) -> Non
 
 def test_guide_examples_run(layout: ClusterLayout, repository_root: Path) -> None:
     text = (repository_root / PAGE).read_text(encoding="utf-8")
-    text, _ = text.split("## Customer support")  # tests/cluster/test_guides.py runs the rest
+    # tests/cluster/test_guides.py runs these sections.
+    text = re.sub(r"(?ms)^## (Customer support|Month-end close)$.*?(?=^## )", "", text)
     seen = 0
     for block in OUTPUT.findall(text):
         command, _, wanted = block.partition("\n")
