@@ -150,7 +150,7 @@ class Names(Resource):
         """Returns the IDs of the given names, registering any that are missing.
 
         The signer's own names are preferred, then those of the principals in `of`, in order. The
-        call is idempotent, also while other processes make it.
+        call is idempotent, and concurrent calls return the same IDs.
 
         Args:
             wanted: `(kind, text)` pairs.
