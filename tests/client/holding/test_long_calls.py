@@ -275,6 +275,14 @@ async def test_an_accepted_hold_follows_its_payers_renewals(
     assert money() == (18, 0)
 
 
+async def test_an_accepted_hold_uses_what_its_payer_has_added(market, place, accept, money):
+    async with accept(await place(100)) as hold:
+        hold.sized_by(ts.RollingP95(ts.PastCaptures()), 1_000)
+        await market.client.holds.extend(hold.id, 60)
+        await hold.observe_usage("output=20")
+    assert money() == (160, 0)
+
+
 async def test_an_accepted_hold_that_nobody_renews_captures_its_prompt(place, accept, wait):
     async with accept(await place()) as hold:
         await hold.observe_usage("input=10,output=1", **ESTIMATE)

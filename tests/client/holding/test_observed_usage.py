@@ -381,8 +381,13 @@ async def test_either_party_reads_prices_with_its_own_key(market: Market, card, 
 
 
 async def test_priced_usage_is_captured_without_the_card(reserve: Reserve, monkeypatch) -> None:
-    hold = await reserve(1_000)
+    hold, unused = await reserve(1_000), await reserve(1_000)
     await hold.observe_usage("output=3")
     monkeypatch.setattr(CardReader, "card_for_model", AsyncMock(side_effect=outage()))
-    await hold.charge_so_far()
+    await hold._charge_settled_part()
     assert hold.captured == 24
+    await hold.observe_usage("output=4")
+    hold._holds._prices.clear()  # as when the cache is full
+    await hold.charge_so_far()
+    await unused._charge_settled_part()
+    assert (hold.captured, unused.captured) == (32, 0)

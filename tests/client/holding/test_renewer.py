@@ -21,6 +21,7 @@ def now_s():
 class FakeHold:
     failures: list[Exception] = field(default_factory=list)
     is_by_payer: bool = False
+    is_in_outage: bool = False
     expires_at_s: float = 60
     captures: dict[float, str] = field(default_factory=dict)
     id, life_s = b"", 60
@@ -38,7 +39,7 @@ class FakeHold:
         self.expires_at_s = now_s() + 60
 
     def may_renewal_be_late(self):
-        return False
+        return self.is_in_outage
 
     async def _charge_settled_part(self):
         self.captures[now_s()] = "part"
@@ -63,6 +64,18 @@ async def renewer():
         ("renew forget capture_again", {}, {}, 60),
         ("record_use", {}, {45: "all"}, 60),
         ("record_use", {"is_by_payer": True}, {45: "part"}, 105),
+        (  # too little time for a separate reread before the first capture
+            "record_use",
+            {"is_by_payer": True, "expires_at_s": 15.75},
+            {0.75: "part", 45.75: "part"},
+            105.75,
+        ),
+        (  # a late renewal is expected until the last five seconds
+            "record_use",
+            {"is_by_payer": True, "is_in_outage": True, "failures": [outage()] * 4},
+            {45: "part", 52.5: "part", 56.25: "all", 58.125: "part"},
+            118.125,
+        ),
     ],
 )
 async def test_the_schedule_of_renewals(renewer, calls, options, captures, expires_at_s):
@@ -73,6 +86,16 @@ async def test_the_schedule_of_renewals(renewer, calls, options, captures, expir
     await asyncio.sleep(70)
     assert (hold.captures, hold.expires_at_s) == (captures, expires_at_s)
     assert other.captures == {50: "part"}
+
+
+async def test_no_reread_delays_the_last_capture_after_a_stall(renewer, network):
+    hold = FakeHold(is_by_payer=True)
+    renewer.record_use(hold)
+    renewer.stop_renewing(hold)
+    await asyncio.sleep(40)
+    network.now_s = 59.75
+    await asyncio.sleep(1)
+    assert hold.captures == {59.75: "all"}
 
 
 async def test_renewals_end_at_expiry_or_an_hour_after_the_last_use(renewer):

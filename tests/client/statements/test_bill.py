@@ -1,12 +1,16 @@
 """`tallystick bill`: what each customer was charged, whoever paid it."""
 
 import time
+from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from tests.cli.commands.command_line import Run, at_once, cluster, run
 
+from tallystick.reading.posting import Side
+from tallystick.statements._figures import Group, Payers, Sum
+from tallystick.statements.bills import NO_MODEL, _bill_of_sales, bills_from
 from tallystick.texts.address_book import load_book
 
 __all__ = ["at_once", "cluster", "run"]  # fixtures
@@ -118,3 +122,17 @@ def test_a_past_month_is_final_once_the_ledger_has_a_later_record(run: Run, monk
     monkeypatch.setattr("tallystick_cli.commands.bill.time", SimpleNamespace(time_ns=lambda: 2**62))
     assert "Not final" in run("bill", "--month", "2100-01", "-k", "bob").err
     assert "Not final" not in run("bill", "--month", "2001-01", "-k", "bob").err
+
+
+def test_sales_that_are_not_grouped_by_model_share_the_line_without_a_model() -> None:
+    sales = [(Group(b""), Sum(1, 5)), (Group(b"", model=NO_MODEL), Sum(2, 7))]
+    assert _bill_of_sales(sales, Payers()).models == {NO_MODEL: Sum(3, 12)}
+
+
+def test_an_own_grant_without_a_known_customer_is_a_discount_under_its_own_account() -> None:
+    amounts = {b"known": 3, b"first": 5, b"second": 7}
+    sums = {(date.min, Side.CREDIT, grant, b"m"): Sum(1, x) for grant, x in amounts.items()}
+    account = SimpleNamespace(unit="USD", exponent=2)
+    bills = bills_from([(account, sums)], {b"known": b"alice"}, amounts.keys())
+    found = {customer: (bill.discount, bill.total) for (customer, _), bill in bills.items()}
+    assert found == {b"alice": (3, 0), b"first": (5, 0), b"second": (7, 0)}
