@@ -39,6 +39,7 @@ async def test_only_a_payments_own_limits_bound_it(worker):
     await client.limits.set(LimitOf.account(account), unit, 10)  # less than was spent
     found = await allowance(worker, member)
     assert (found.amount, found.after_holds, found.rest(of_key=False)) == (0, 0, 0)
+    assert found.rests["The rest of the account's daily limit"] == 0
     worker.pass_time(86_400)  # yesterday's holds give nothing back to today's limit
     assert (await allowance(worker, member)).after_holds == 10
     worker.before(client.limits, "of_key", ConnectionFailed("Down."))

@@ -188,6 +188,7 @@ async def test_an_unmanaged_customer_pays_by_itself_and_then_gets_the_share(stor
             x.rest for x in await read_claims(story.client, story.account, reader, [worker.own])
         ] == [50]
         assert not await read_claims(story.client, story.account, reader, [worker.joined])
+        assert not await read_claims(story.client, b"another account!", reader, [worker.own])
     await story.client.claims.pay(hold.id, 50, story.account)
     worker.pass_time(4_000)  # the ledger prunes the hold and the claim
     await story.client.accounts.open(worker.market.unit)

@@ -18,6 +18,7 @@ from tallystick_gateway.billing.pricing import (
 )
 
 ROUTE = RoutePrices.of("m", PRICES)
+BANDED = RoutePrices.of("m", PRICES | {"input_above_100": "4000"})
 ANN, BOB = b"a" * 16, b"b" * 16
 
 
@@ -43,6 +44,13 @@ async def test_another_models_finer_meter_does_not_apply(worker):
     lines = [replace(x, model=BOB) if x.price == 10**6 else x for x in card.lines]
     pricing = pricing_from_card(replace(card, lines=lines), "m", worker.client.now_ns)
     assert pricing.bill(parse_usage("cache_read=10"), 0)[0] == 20
+
+
+async def test_another_models_threshold_does_not_apply(worker):
+    card = (await worker.publish(PER_TOKEN | {"input_above_100": 4, "input_above_200": 5})).card
+    lines = [replace(x, model=BOB) if x.above == 100 else x for x in card.lines]
+    pricing = pricing_from_card(replace(card, lines=lines), "m", worker.client.now_ns)
+    assert pricing.rising_thresholds == {200}
 
 
 @pytest.mark.parametrize(
@@ -75,6 +83,13 @@ async def test_a_quote_has_its_own_customer_route_discount_and_week(worker):
     assert AmountFormat(None, "EUR", 2).decimal(1_234) == "12.34"
 
 
+async def test_routes_with_bands_share_no_quote_with_others_and_are_not_counted(worker):
+    quotes = await worker.quotes(ROUTE, BANDED._replace(model="long"), BANDED)
+    pricing = quotes.pricing(ROUTE, ANN)
+    assert {line.model for line in pricing.quote.signed.lines} == {pricing.terms.model}
+    assert quotes.count == 1
+
+
 async def test_a_card_replaces_quotes_only_with_equal_prices_and_within_its_life(worker):
     other = RoutePrices.of("m", PRICES | {"input": "0"})
     quotes, card = await worker.quotes(ROUTE, other), worker.pricing.card
@@ -82,9 +97,28 @@ async def test_a_card_replaces_quotes_only_with_equal_prices_and_within_its_life
     quotes.use_cards([replace(card, row=row)], ())
     assert [x for x in (104, 106, 194, 196) if quotes.card_pricing(ROUTE, x * S)] == [106, 194]
     assert quotes.card_pricing(other, 150 * S) is None
+    assert quotes.card_pricing(RoutePrices.of("unknown", PRICES), 150 * S) is None
+    quotes.now_ns = lambda: 99 * S
+    assert (quotes.card_pricing(ROUTE), quotes.card_starts_ns(ROUTE)) == (None, 100 * S)
+    quotes.now_ns = lambda: 150 * S
+    assert (quotes.card_pricing(ROUTE).card.row, quotes.card_starts_ns(ROUTE)) == (row, None)
     assert [each.price for each in quotes.lines(other)] == [1, 8_000_000]
     quotes.use_cards([replace(card, row=replace(row, unit=BOB))], ())
     assert quotes.card_pricing(ROUTE, 150 * S) is None
+
+
+async def test_an_own_card_sells_a_route_unless_it_belongs_to_another(worker):
+    band = {"input_above_100": 4, "output_above_100": 8}
+    flat, banded = worker.pricing, await worker.publish(PER_TOKEN | band)
+    for routes, pricing, sold in (
+        ([ROUTE], flat, [ROUTE]),
+        ([BANDED], flat, [BANDED]),
+        ([ROUTE, BANDED], flat, []),
+        ([ROUTE, BANDED], banded, [BANDED]),
+    ):
+        quotes = await worker.quotes(*routes)
+        quotes.use_cards([pricing.card], [pricing.terms.card])
+        assert [each for each in routes if quotes.previous_pricing(each)] == sold
 
 
 async def test_only_a_gateways_card_with_other_prices_is_misleading(worker):

@@ -1,6 +1,7 @@
 """What a prompt costs after the seller's failure, and how often."""
 
 import asyncio
+from dataclasses import replace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -144,6 +145,15 @@ async def test_an_x402_payer_cannot_wait_for_its_hold_to_expire(worker, has_expi
     assert (await fail(call, Outage.GATEWAY)).amount == cost
 
 
+async def test_a_hold_that_the_gateway_could_have_renewed_keeps_its_rebate(worker):
+    worker.pricing = await worker.publish(CACHED)
+    mandated = await worker.mandated(500)
+    for payer in (worker.payer, replace(mandated, mandate=mandated.mandate_to(worker.own))):
+        call = await begin(worker, payer=payer)
+        assert call.hold.is_expiring(call.hold.serve_until)
+        assert (await fail(call, Outage.GATEWAY)).amount == REBATED
+
+
 async def test_no_hour_has_more_than_three_rebates_across_workers(worker):
     first, second = (RebateLimit(worker.database).admit for _ in range(2))
     ann, bob, granted = b"a" * 16, b"b" * 16, []
@@ -159,6 +169,16 @@ async def test_no_hour_has_more_than_three_rebates_across_workers(worker):
         granted.append(await admit(ann))
     assert granted == [True, True, True, False, True, False]
     assert await first(bob)
+
+
+async def test_neither_other_customers_nor_refused_rebates_count(worker):
+    first, second = (RebateLimit(worker.database).admit for _ in range(2))
+    ann, bob = b"a" * 16, b"b" * 16
+    assert [await first(each) for each in (ann, ann, ann, bob)] == [True] * 4
+    worker.pass_time(59 * 60)
+    assert [await second(ann) for _ in range(3)] == [False] * 3
+    worker.pass_time(2 * 60)
+    assert await second(ann)
 
 
 async def test_each_worker_counts_by_itself_while_the_database_is_down(worker, monkeypatch):

@@ -4,7 +4,7 @@ from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.apps.gateway.billing.worker import NO_LAG, PER_TOKEN, used
+from tests.apps.gateway.billing.worker import NO_LAG, PER_TOKEN, S, used
 from tests.apps.gateway.conftest import PRICES
 
 from tallystick import Code, StorageFull
@@ -96,6 +96,27 @@ async def test_a_replaced_card_gives_way_to_a_quote_or_to_an_accepted_card(worke
     accepted = AcceptedPrices({0: {"input": 2 * 10**6, "output": 8 * 10**6}})
     plan = worker.plan(replace(by_card, accepted=accepted))
     assert await refusal(worker.call(plan)) == "no_price"
+
+
+async def test_a_card_that_has_ended_only_by_the_ledgers_clock_is_not_tried_again(worker):
+    upstream, old = await worker.upstream({"prices": PRICES}), worker.pricing.terms.card
+    await worker.publish({"input": 5, "output": 8}, supersedes=old)
+    quotes, card = upstream.provider.quotes, worker.pricing.card
+    row = replace(card.row, superseded_from_ns=worker.client.now_ns() - 10 * S)
+    quotes.use_cards([replace(card, row=row)], ())
+    quotes.now_ns = lambda: worker.client.now_ns() - 30 * S
+    assert quotes.card_pricing(upstream.prices)
+    assert (await worker.call(worker.plan(upstream))).hold.cost(used("input=1").usage) == 2
+    assert quotes.card_pricing(upstream.prices) is None
+
+
+async def test_a_call_tries_three_cards_at_most(worker):
+    upstream, old = await worker.upstream(), worker.pricing
+    new = await worker.publish({"input": 5, "output": 8}, supersedes=old.terms.card)
+    cards = upstream.provider.cards
+    cards.pricing = cards.pricing_at = AsyncMock(side_effect=[old, old, new, old, old, old, new])
+    assert (await worker.call(worker.plan(upstream))).hold.cost(used("input=1").usage) == 5
+    assert await refusal(worker.call(worker.plan(upstream))) == "payments_unavailable"
 
 
 async def test_only_a_pdf_on_the_sellers_own_server_may_fill_the_context(worker):

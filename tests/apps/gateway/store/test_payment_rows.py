@@ -114,6 +114,22 @@ def test_queries_and_the_backlog_select_by_account_float_and_status(database, mo
     assert {x.sequence for x in payments.paid_by("f", 3, 6)} == {4, 6}
 
 
+def test_totals_have_only_the_credited_payments_of_a_period(database):
+    for seconds, account, sequence in (
+        (99, ANN, 1),
+        (100, ANN, 2),
+        (150, ANN, 0),
+        (151, BOB, 3),
+        (152, b"c" * 16, 4),
+        (199, ANN, 5),
+        (200, BOB, 6),
+    ):
+        set_time(database, seconds)
+        add_credit(database, str(seconds), account, sequence)
+    totals = Payments(database).credited_totals([ANN, BOB], 100 * 10**9, 200 * 10**9)
+    assert totals == {ANN: 100, BOB: 50}
+
+
 def test_refund_totals_only_grow_and_each_new_one_needs_a_review(database):
     refunds.record(database, "pi_1", 20, 0, is_full=False)
     refunds.mark_reviewed(database, "pi_1")
