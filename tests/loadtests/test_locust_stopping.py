@@ -39,6 +39,10 @@ def on_stop(user):
     user.load.movements.net.clear()
 locust.User.on_stop = on_stop
 """
+# The master has not yet learned that the worker has users, as just after their start.
+_HIDE_USERS = """
+locust.runners.MasterRunner.user_count = 0
+"""
 # A worker sends no heartbeat for eight seconds, as on a saturated machine.
 _STALL = """
 import gevent.monkey, sys
@@ -231,7 +235,7 @@ def test_a_swarm_that_times_out_reports_and_keeps_its_logs(run):
 
 @pytest.mark.extended
 def test_a_late_failure_is_reported_although_the_check_fails_too(run):
-    (run.directory / "note.py").write_text(_NOTE_REQUESTS + _FAIL_LATE)
+    (run.directory / "note.py").write_text(_NOTE_REQUESTS + _FAIL_LATE + _HIDE_USERS)
     run.start("-c", _SWARM, "signal", *SWARM, "--workers=1")
     run.wait_for()
     (master,) = (x for x in run.processes() if "--master" in x.cmdline())

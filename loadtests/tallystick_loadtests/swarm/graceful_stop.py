@@ -12,11 +12,12 @@ from typing import Any, Final, NoReturn
 
 import gevent
 from locust import events
-from locust.runners import STATE_CLEANUP, STATE_INIT, STATE_STOPPED, STATE_STOPPING
+from locust.runners import STATE_CLEANUP, STATE_INIT, STATE_MISSING, STATE_STOPPED, STATE_STOPPING
 
 from tallystick_loadtests.swarm.stop_request import POLL_S, StopRequest
 
 _FINISH: Final = "finish"
+_IS_LAST: Final = "is_last"  # marks a worker's report after its users have stopped
 # How long a master waits for its workers' last reports, beyond `--stop-timeout`.
 _REPORT_TIMEOUT_S: Final = 15.0
 
@@ -66,7 +67,7 @@ def _finish_worker(environment: Any, **_: object) -> None:  # noqa: ANN401 - loc
     """Stops the users, and sends the master the requests since the last periodic report."""
     runner = environment.runner
     runner.stop()
-    report: dict[str, object] = {}
+    report: dict[str, object] = {_IS_LAST: True}
     environment.events.report_to_master.fire(client_id=runner.client_id, data=report)
     runner.send_message("stats", report)
 
@@ -77,9 +78,17 @@ def _collect_last_reports(environment: Any, **_: object) -> None:  # noqa: ANN40
     users = runner.reported_user_classes_count  # for the HTML report
     events.test_stop.add_listener(lambda **_: runner.final_user_classes_count.update(users))
     runner.update_state(STATE_STOPPING)  # or the users of a worker that quits move to the others
+    # The master's count of users is no guide: it is still 0 just after they have started.
+    finished: set[str] = set()
+
+    def note_report(client_id: str, data: dict[str, object], **_: object) -> None:
+        if data.get(_IS_LAST):
+            finished.add(client_id)
+
+    events.worker_report.add_listener(note_report)
     runner.send_message(_FINISH)
     with gevent.Timeout(environment.stop_timeout + _REPORT_TIMEOUT_S, exception=False):
-        while runner.user_count:
+        while any(x.id not in finished and x.state != STATE_MISSING for x in runner.clients.all):
             gevent.sleep(POLL_S)
 
 
