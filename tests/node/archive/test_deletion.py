@@ -79,7 +79,7 @@ def test_the_next_base_and_the_deleted_epochs(monkeypatch, given, expected):
     usual["install_keeps"] = 0  # the first epoch that a snapshot to be installed keeps, if any
     signed, proved, now_ns, few, (number, first_local), install_keeps = (usual | given).values()
     monkeypatch.setattr(limits, "EPOCHS_DROPPED_A_STEP", few)
-    monkeypatch.setattr(ArchivedLog, "ending_with", lambda _, summaries, *__, **___: summaries)
+    monkeypatch.setattr(ArchivedLog, "ending_with", lambda _, *given, **__: given)
     epochs = [
         SimpleNamespace(has_snapshot=x in {2, 4, 8, 9}, next_timestamp_ns=x * DAY_NS, index=10 * x)
         for x in range(1, 11)
@@ -91,7 +91,9 @@ def test_the_next_base_and_the_deleted_epochs(monkeypatch, given, expected):
     move = BaseMove.plan(store, signer, None, signed=signed, keep_days=3, now_ns=now_ns)
     if install_keeps:
         move = BaseMove.plan_before_install(store, signer, None, first_kept=install_keeps)
-    assert (move and (len(move.log), move.leaving)) == expected
+    assert (move and (len(move.log[0]), move.leaving)) == expected
+    if move:  # the new log starts at the first epoch that stays, and never at a deleted one
+        assert move.log[1] == first_local + len(expected[1])
 
 
 @pytest.fixture(scope="module")

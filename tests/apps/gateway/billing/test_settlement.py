@@ -9,10 +9,10 @@ import pytest
 from tests.apps.gateway.billing.worker import used
 from tests.apps.gateway.conftest import PRICES
 
-from tallystick import AccessDenied, Code, ConnectionFailed, TallystickError, UnknownKey
+from tallystick import AccessDenied, Code, ConnectionFailed, Overrun, TallystickError, UnknownKey
 from tallystick_gateway import limits
-from tallystick_gateway.billing.hold_journal import OpenHold
-from tallystick_gateway.billing.past_captures import PastCaptures
+from tallystick_gateway.billing.hold_journal import OpenHold, Rebate
+from tallystick_gateway.billing.past_captures import PastCaptures, read_late_amount
 from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.billing.pricing import RoutePrices
 from tallystick_gateway.errors import DatabaseUnavailable
@@ -32,6 +32,11 @@ async def restart(worker, *, is_first=True, is_remote=False, payees=None):
 async def capture(worker, hold, usage="input=10", *, final=True):
     holds, signer = worker.client.holds, worker.own.signer
     return (await holds.capture_usage(hold.id, usage, final=final, signer=signer)).receipt
+
+
+async def expire(worker):
+    worker.pass_time(1_000)
+    await worker.client.accounts.open(worker.market.unit)  # a block, which expires the holds
 
 
 async def prune(worker):
@@ -97,6 +102,37 @@ async def test_a_restart_charges_each_journal_to_its_payees_at_their_prices(work
     await restart(worker)
     assert (await worker.earned(), worker.uncharged) == ((44, 34), [])
     assert not (worker.directory / "journal-1").exists()
+
+
+async def test_a_second_crash_keeps_the_first_decision_about_a_rebate(worker, monkeypatch):
+    """The rebate lowers the prompt from 10 tokens to 3, and the cost from 60 to 46."""
+    monkeypatch.setattr(limits, "CLOSE_WAIT_S", 0)
+    rebate = Rebate(worker.payer.principal, used("input=3").usage)
+    for is_admitted, earned in ((True, 46), (False, 46 + 60)):
+        worker.holds.journal.record((await worker.reserve()).id, USED, rebate)
+        is_capturing = asyncio.Event()
+
+        async def hang(is_capturing=is_capturing):
+            is_capturing.set()
+            await asyncio.Event().wait()
+
+        worker.before(worker.client.holds, "capture_usage", hang)
+        for decision in (is_admitted, not is_admitted):
+            await worker.holds.settlement.close()
+            worker.holds = worker.new_holds()
+            worker.holds.settlement.admit_rebate = AsyncMock(return_value=decision)
+            worker.holds.settlement.recover([worker.own], {})
+            await is_capturing.wait()
+        assert await worker.earned() == (earned, 0)
+
+
+async def test_a_rebate_can_be_dropped_before_any_usage_and_after_the_end(worker):
+    hold, journal, path = await worker.reserve(), worker.holds.journal, worker.directory / "journal"
+    for step in (lambda: None, partial(hold.record, USED), partial(journal.remove, hold.id)):
+        step()
+        before = path.read_text()
+        journal.drop_rebate(hold.id)
+        assert path.read_text() == before
 
 
 async def test_a_call_of_a_forgotten_provider_is_stored_as_uncharged(worker):
@@ -193,6 +229,48 @@ async def test_only_a_closed_hold_with_a_capture_counts_as_charged(worker):
     await capture(worker, running)
     await prune(worker)
     assert await past.was_captured(running.id, worker.own)
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+async def test_a_late_capture_is_found_whether_it_was_paid_or_left_a_claim(worker, is_pruned):
+    client, account = worker.client, worker.payer.account
+    timely, unused, paid, owed = holds = [await worker.reserve() for _ in range(4)]
+    await capture(worker, timely, final=False)
+    await expire(worker)
+    await capture(worker, paid)
+    balance = worker.ledger.state.accounts[account].balance
+    await client.payments.transfer(account, worker.joined.account, balance)
+    await capture(worker, owed)
+    assert [each.rest for each in worker.ledger.state.claims] == [20]
+    if is_pruned:
+        await client.claims.waive(owed.id, signer=worker.own.signer)
+        await prune(worker)
+    assert [each.id in worker.ledger.state.holds for each in holds] == [not is_pruned] * 4
+    past = PastCaptures(client, worker.holds.journal)
+    for hold, expected in (
+        (timely, (True, False)),
+        (unused, (False, False)),
+        (paid, (True, True)),
+        (owed, (True, True)),
+    ):
+        assert (await past.was_captured(hold.id, worker.own), past.was_late(hold.id)) == expected
+
+
+async def test_a_timely_charge_above_the_hold_is_not_late(worker):
+    payment = worker.payment(100, overrun=Overrun.DEBT, debt_limit=50)
+    await worker.client.submit(payment.envelope)
+    await capture(worker, SimpleNamespace(id=payment.hold), "input=60")
+    (row,) = await worker.client.holds.get([payment.hold])
+    assert await read_late_amount(worker.client, row, worker.own.signer) == 0
+    assert await worker.earned() == (120, 0)
+
+
+async def test_the_search_for_a_late_capture_is_repeated_only_after_an_outage(worker):
+    hold = await worker.reserve()
+    await expire(worker)
+    worker.before(worker.client.history, "page", DOWN, AccessDenied("No."), retry := AsyncMock())
+    await hold.settle(USED)
+    assert (await worker.earned(), retry.called) == ((60, 0), False)
 
 
 async def test_a_pruned_hold_of_unknown_age_is_stored_as_uncharged(worker):
