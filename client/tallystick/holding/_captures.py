@@ -18,7 +18,7 @@ from tallystick.holding._records_fast_path import PricedCapture
 from tallystick.results import Receipt
 from tallystick.transport.fork_safety import process_id
 from tallystick_ledger.ids import HoldId
-from tallystick_ledger.records import Capture
+from tallystick_ledger.records import Capture, CaptureSource
 
 
 @dataclass(slots=True)
@@ -40,6 +40,8 @@ class CaptureQueue:
         total: The amount captured so far, less the refund of an excess.
         floor: The total of the last capture that was not periodic, or that another handle made.
         periodic: The periodic captures since then, oldest first.
+        postponed: The costliest report of the provider whose prompt a periodic capture has left
+            out since then. A release captures it first.
         usage: The encoded usage of the latest capture that the SDK has priced.
         receipt: The receipt of the latest capture.
         sending_on: The event loop on which a record is in flight.
@@ -51,6 +53,7 @@ class CaptureQueue:
     total: int = 0
     floor: int = 0
     periodic: tuple[PeriodicCapture, ...] = ()
+    postponed: Report | None = None
     usage: bytes = b""
     receipt: Receipt | None = None
     sending_on: asyncio.AbstractEventLoop | None = None
@@ -102,6 +105,12 @@ class CaptureQueue:
             return build(Capture, self.hold, report.cost, report.source, final)
         return None
 
+    def postpone(self, report: Report) -> None:
+        """Keeps a report whose prompt a periodic capture leaves out, unless it is estimated."""
+        is_costliest = self.postponed is None or report.cost > self.postponed.cost
+        if is_costliest and report.total_source == CaptureSource.PROVIDER_REPORTED:
+            self.postponed = report
+
     def on_ended(self) -> None:
         """Lets the next record go, however the one in flight has ended."""
         self.sending_on = None
@@ -123,13 +132,14 @@ class CaptureQueue:
     def on_captured(self, record: Capture | PricedCapture, total: int, receipt: Receipt) -> None:
         """Stores the total, receipt and usage of a capture that has succeeded.
 
-        A capture that was not periodic makes the whole total unrefundable.
+        A capture that was not periodic makes the whole total unrefundable, and replaces the
+        postponed report.
         """
         # Records are sent one at a time, so a periodic `record` is the last entry.
         self.total, self.receipt = total, receipt
         if self.periodic and self.periodic[-1].record is record:
             self.periodic[-1].outcome = receipt
         else:
-            self.floor, self.periodic = total, ()
+            self.floor, self.periodic, self.postponed = total, (), None
         if isinstance(record, PricedCapture):
             self.usage = record.usage

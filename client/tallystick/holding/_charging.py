@@ -6,9 +6,10 @@ hold's methods instead of storing callbacks: with hundreds of calls in flight, e
 per call makes the garbage collector run more often.
 """
 
+import logging
 from collections.abc import Awaitable, Coroutine
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from tallystick.base.connection import Connection
 from tallystick.errors import HoldExpired, HoldRefused, OutcomeUnknown, TallystickError
@@ -24,6 +25,8 @@ from tallystick.transport.retry import NO_DEADLINE
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import HoldId, TimestampNs
 from tallystick_ledger.records import Capture, CardTerms, Release
+
+_LOG: Final = logging.getLogger("tallystick")
 
 
 class ChargedHold(Protocol):
@@ -78,16 +81,29 @@ class Charger:
             return
         prices = await self.hold._read_prices(terms)  # noqa: SLF001 - of the protocol
         await self._catch_up()
-        await self._capture_periodically(meter.settled_part(prices, terms, self.hold.maximum))
+        part = meter.settled_part(prices, terms, self.hold.maximum)
+        if meter.latest is not None and part is not meter.latest:
+            self.captures.postpone(meter.latest)
+        await self._capture_periodically(part)
 
     async def send_in_order(self, record: Capture | Release) -> Receipt:
-        """Sends a program's own record after all earlier ones, even if its caller is cancelled."""
-        if self.captures.is_idle:  # no task is needed, because `_send` survives a cancellation
-            return await self._send(record)
-        place = self.captures.join()
+        """Sends a program's own record after all earlier ones, even if its caller is cancelled.
+
+        Before a release, it captures a prompt that periodic captures have postponed.
+        """
+        captures = self.captures
+        if captures.is_idle and captures.postponed is None:
+            return await self._send(record)  # no task is needed: `_send` survives a cancellation
+        # `wait` leaves `place`, so a second one holds back later records until this one is sent.
+        place, barrier = captures.join(), captures.join()
 
         async def wait_and_send() -> Receipt:
-            await self.captures.wait(place)
+            try:
+                await captures.wait(place)
+                if isinstance(record, Release):
+                    await self._capture_postponed()
+            finally:
+                captures.leave(barrier)
             return await self._send(record)
 
         tasks = self.connection.background_tasks
@@ -161,11 +177,31 @@ class Charger:
             captures.periodic += (PeriodicCapture(record),)
             await sent
 
-    async def _catch_up(self) -> None:
-        """Prices a report that still waits for its rate card, and waits for earlier captures.
+    async def _capture_postponed(self) -> None:
+        """Captures the postponed report, or the latest one if that costs less.
 
-        `observe_usage` leaves such a report if its read of the card is cancelled or fails.
+        An error is only logged, like that of a periodic capture. If it ended the release, the
+        block's exit would charge all the usage that its program has waived.
         """
+        postponed = self.captures.postponed
+        if postponed is None:
+            return
+        try:
+            await self._price_waiting_report()
+            cheaper = self.meter.latest if self.meter.cost < postponed.cost else postponed
+            await self._capture_periodically(cheaper)
+        except Exception as error:  # noqa: BLE001 - an override may raise anything
+            # CAPTURE_LOWERED means that a capture by ID has taken more, so the prompt is paid.
+            if not (isinstance(error, HoldRefused) and _is_confirmed(error, Code.CAPTURE_LOWERED)):
+                _LOG.error("%s before its release failed: %s", charging(self.hold.id), error)
+
+    async def _catch_up(self) -> None:
+        """Prices a report that still waits for its rate card, and waits for earlier captures."""
+        await self._price_waiting_report()
+        await self.captures.wait(self.captures.join())
+
+    async def _price_waiting_report(self) -> None:
+        """Prices the report that `observe_usage` leaves if its read of the card does not finish."""
         meter, terms = self.meter, self.meter.terms
         if self.captures.is_open and meter.unpriced and terms is not None:
             prices = await self.hold._read_prices(terms)  # noqa: SLF001 - of the protocol
@@ -173,7 +209,6 @@ class Charger:
             if report is not None:  # or `observe_usage` has priced it meanwhile
                 meter.price(report, prices, terms)
                 meter.store(report, self.hold.maximum)
-        await self.captures.wait(self.captures.join())
 
     def _send(self, record: PayeeRecord) -> Awaitable[Receipt]:
         """Starts to send a capture or a release, and returns the future of its receipt.

@@ -486,7 +486,12 @@ class Hold:
         return await self.end() or last_receipt
 
     async def release(self, *, signer: Signer | None = None) -> Receipt:
-        """Closes the hold and returns the uncaptured funds to the payer."""
+        """Closes the hold and returns the uncaptured funds to the payer.
+
+        Periodic captures stay paid. If they have left out a reported prompt to wait for its cache
+        count, and no explicit `capture` has followed, it is captured first, up to the last usage's
+        cost. If that capture fails, its error is logged and the hold is released anyway.
+        """
         return await self._send_in_order(Release(self.id), self._signer_or_payee(signer))
 
     async def end(self, *, is_complete: bool = True) -> Receipt | None:

@@ -13,6 +13,8 @@ from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import CardSeller
 
 import tallystick as ts
+from tallystick.prices import parse_usage
+from tallystick_ledger.state_rows import HoldStatus
 
 pytestmark = in_memory
 
@@ -167,3 +169,123 @@ async def test_a_periodic_capture_waits_for_the_prompts_cache_count(
         assert hold.captured == captured
         await hold.observe_usage(FINAL)
     assert money() == (FINAL_COST, 0)
+
+
+async def postpone_a_prompt(hold):
+    """Reports a prompt without a cache count, and waits for the periodic capture of 8."""
+    await hold.observe_usage("input=1000,output=1")
+    await asyncio.sleep(46)
+
+
+@pytest.mark.parametrize("kind", ["reserved", "accepted"])
+@pytest.mark.parametrize(
+    ("last", "paid"),
+    [
+        ("input=1000,output=1", 10_008),
+        ("input=1000,output=9", 10_008),
+        (FINAL, FINAL_COST),
+        ("input=0", 0),
+    ],
+)
+async def test_a_release_pays_for_the_postponed_prompt(market, call, money, kind, last, paid):
+    """The payer pays what it did under 0.10.0, whose periodic captures included the prompt."""
+    async with call(kind) as hold:
+        await postpone_a_prompt(hold)
+        await hold.observe_usage(last)
+        await hold.release()
+    assert money() == (paid, 0)
+    assert market.cluster.ledger.state.holds[hold.id].status is HoldStatus.RELEASED
+
+
+@pytest.mark.parametrize(
+    ("prompts", "options", "paid"),
+    [
+        ([], {}, 0),
+        ([1_000], ESTIMATE, 8),
+        ([1_000, 500], {}, 10_008),
+        ([500, 1_000], {}, 10_008),
+    ],
+)
+async def test_a_release_pays_for_the_costliest_report_at_a_renewal(
+    call, money, prompts, options, paid
+):
+    async with call("reserved") as hold:
+        for prompt in prompts:
+            await hold.observe_usage(f"input={prompt},output=1", **options)
+            await asyncio.sleep(31)
+        await hold.observe_usage("input=1500,output=1")
+        await hold.release()
+    assert money() == (paid, 0)
+
+
+async def test_a_cancelled_release_is_not_overtaken_by_the_final_capture(call, money):
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        await hold.observe_usage("input=1000,output=9")
+        releasing = asyncio.create_task(hold.release())
+        await asyncio.sleep(0)
+        releasing.cancel()
+    assert money() == (10_008, 0)
+
+
+@pytest.mark.parametrize("error", [ts.ConnectionFailed("no node"), RuntimeError("in an override")])
+async def test_a_failed_capture_of_the_prompt_is_logged_and_the_rest_is_waived(
+    provider, call, money, caplog, error
+):
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        await hold.observe_usage("input=1000,output=1000")
+        with patch.object(provider.holds, "capture", side_effect=error):
+            await hold.release()
+    assert money() == (8, 0)
+    assert "before its release failed" in caplog.text
+
+
+async def test_a_refused_capture_of_the_prompt_is_logged(provider, call, caplog):
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        await provider.holds.release(hold.id)
+        with pytest.raises(ts.HoldRefused):
+            await hold.release()
+        await hold.observe_usage("input=0,output=1")
+    assert "before its release failed: HOLD_ENDED" in caplog.text
+
+
+async def test_a_repeated_release_pays_for_the_prompt(provider, call, money):
+    failing = {"side_effect": ts.ConnectionFailed("no node")}
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        with (
+            patch.object(provider.holds, "capture", **failing),
+            patch.object(provider.holds, "release", **failing),
+            pytest.raises(ts.ConnectionFailed),
+        ):
+            await hold.release()
+        await hold.release()
+    assert money() == (10_008, 0)
+
+
+async def test_a_prompt_that_was_captured_by_id_is_no_error(provider, call, money, caplog):
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        await provider.holds.capture_usage(hold.id, "input=1000,output=2", final=False)
+    assert (money(), caplog.text) == ((10_016, 0), "")
+
+
+async def test_a_release_prices_a_last_usage_that_waits_for_its_card(provider, call, money):
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        provider.holds._prices.clear()  # as when the cache is full
+        with patch.object(hold, "_read_prices", side_effect=ts.ConnectionFailed("no node")):
+            await hold.observe_usage(FINAL)
+        await hold.release()
+    assert money() == (FINAL_COST, 0)
+
+
+async def test_an_explicit_capture_replaces_the_postponed_prompt(call, card, money):
+    async with call("reserved") as hold:
+        await postpone_a_prompt(hold)
+        await hold.capture(16, usage=card.served("m-small", parse_usage("output=2")))
+        assert money()[0] == 16
+        await hold.release()
+    assert money() == (16, 0)
