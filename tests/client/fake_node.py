@@ -7,8 +7,10 @@ Submit that it receives.
 """
 
 import asyncio
+import socket
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any, Self, TypeAlias
@@ -309,6 +311,8 @@ class FakeNode:
         return f"127.0.0.1:{self.port}"
 
     async def start(self) -> None:
+        if reservation := self.cluster.reserved_ports.pop(self.port, None):
+            reservation.close()
         options = [("grpc.so_reuseport", 0), ("grpc.max_receive_message_length", 4 << 20)]
         self.server = grpc.aio.server(options=options)
         self.server.add_generic_rpc_handlers((self._handler(),))
@@ -320,9 +324,19 @@ class FakeNode:
 
     async def stop(self) -> None:
         """Stops like a killed process: connections break and the port closes."""
-        if self.server is not None:
-            await self.server.stop(None)
+        if (server := self.server) is not None:
+            await server.stop(None)
             self.server = None
+            if isinstance(server, grpc.aio.Server):  # and not one in memory
+                self._reserve_port()
+
+    def _reserve_port(self) -> None:
+        """Keeps other sockets from getting the port before a restart. Connections are refused."""
+        if self.port not in self.cluster.reserved_ports:
+            reservation = self.cluster.reserved_ports[self.port] = socket.socket()
+            reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            with suppress(OSError):  # another socket was faster, which matters only for a restart
+                reservation.bind(("127.0.0.1", self.port))
 
     async def received(self, count: int) -> None:
         """Waits until `count` messages have arrived."""
@@ -564,6 +578,7 @@ class FakeCluster:
         self.credentials = credentials
         self.gives_hints = True
         self.nodes = [FakeNode(self, raft_id) for raft_id in range(1, node_count + 1)]
+        self.reserved_ports: dict[int, socket.socket] = {}  # of the stopped nodes
         self.leader: FakeNode | None = self.nodes[0]
 
     @property
@@ -579,4 +594,6 @@ class FakeCluster:
     async def __aexit__(self, *_: object) -> None:
         for node in self.nodes:
             await node.stop()
+        while self.reserved_ports:
+            self.reserved_ports.popitem()[1].close()
         self.loop_clock.stop()
