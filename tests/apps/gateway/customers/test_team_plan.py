@@ -179,6 +179,17 @@ def test_a_removed_members_change_that_no_key_can_read_is_listed(cursor, expecte
     assert problems(result) == expected
 
 
+@pytest.mark.parametrize(("last_kept", "expected"), [({0: 100}, []), ({}, ["UNSIGNED"])])
+def test_a_removed_members_pending_change_waits_for_its_return_after_a_restore(last_kept, expected):
+    member, rows = ann(PENDING, removed_at=1), ledger(revoked=[SPENDER])
+    restores = Restores(5, last_kept, 0)
+    result = plan(UNMANAGED, [member], rows, restores, Means(bytes(32), None), NO_REQUEST)
+    assert problems(result) == expected
+    last = result.members[0].wanted.periods["total"][-1]
+    is_waiting = last.amount == 50 and not restores.has_kept(last.cursor or KEPT)
+    assert is_waiting == (not expected)
+
+
 @pytest.mark.parametrize(
     ("team", "chain", "limit", "is_moved"),
     [

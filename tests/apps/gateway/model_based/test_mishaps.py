@@ -12,7 +12,7 @@ from tests.apps.gateway.model_based.mishaps import UNMANAGED, MishapModel
 
 from tallystick import AsyncClient, PublicKey, Scope
 from tallystick_gateway import limits, revocations
-from tallystick_gateway.customers import custody, enrolment, ledger_reads
+from tallystick_gateway.customers import budgets, custody, enrolment, key_records, ledger_reads
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.store import audit_log, customers, members
@@ -203,6 +203,49 @@ async def test_a_killed_repair_still_lists_a_raise_that_it_cannot_sign(world, st
     await repair(world)
 
 
+@pytest.mark.parametrize("step", range(1, 4))
+async def test_a_killed_repair_keeps_a_revoked_members_budget(world, step):
+    await run(world, ("set_budget", "own.bot", 19), "restore_ledger")
+    await world.attempt("start", kill_after=step)
+    await run(world, ("revoke", "own.bot"), "restore_ledger")
+    await world.attempt("start", kill_after=step)
+    await repair(world)
+    await run(world, ("add_again", "own.bot"))
+    assert world._limits("own.bot")[0].amount == 19
+
+
+def the_bot(world: MishapModel):
+    (member,) = members.select(world.keys.database, id=world.keys.get("own.bot").member_id)
+    return member
+
+
+@pytest.mark.parametrize(("killed", "owners"), [(90, 50), (19, 80)])
+async def test_a_revoked_member_returns_with_its_owners_later_budget(world, killed, owners):
+    await run(world, "restore_ledger", "start")
+    await world.attempt("set_budget", "own.bot", killed, kill_after=3)  # the ledger has it
+    await run(world, ("revoke", "own.bot"), "start")
+    service = world.replicas[0]
+    unit, zone = await service.unit(), key_records.zone_of(service.client.ledger_id, "UTC")
+    record = budgets.limit_record(the_bot(world).first_key, "total", unit, owners, zone)
+    await budgets.send(service.client, world._owner, [record])
+    await world.add_again("own.bot")
+    assert world._limits("own.bot")[0].amount == owners
+
+
+@pytest.mark.parametrize("can_read_keys", [False, True])
+@pytest.mark.parametrize(("killed", "returns_with"), [(90, 50), (19, 19)])
+async def test_only_an_unsent_reduction_waits_for_a_revoked_members_return(
+    world, can_read_keys, killed, returns_with
+):
+    await run(world, "restore_ledger", "start")
+    if not can_read_keys:
+        await world.revoke(UNMANAGED)
+    await world.attempt("set_budget", "own.bot", killed, kill_after=2)
+    await revoke_on_ledger(world, the_bot(world).spend_key)
+    await run(world, ("revoke", "own.bot"), "start", ("add_again", "own.bot"))
+    assert world._limits("own.bot")[0].amount == returns_with
+
+
 async def test_a_member_whose_key_and_budget_are_lost_is_shown_as_stopped(world):
     async def stopped():
         service = world.replicas[0]
@@ -318,8 +361,7 @@ async def revoke_on_ledger(world: MishapModel, key: str) -> None:
 
 
 async def revoke_the_anchor(world: MishapModel) -> None:
-    (member,) = members.select(world.keys.database, id=world.keys.get("own.bot").member_id)
-    await revoke_on_ledger(world, member.anchor_key)
+    await revoke_on_ledger(world, the_bot(world).anchor_key)
 
 
 async def replace_a_blocked_key(world: MishapModel) -> None:

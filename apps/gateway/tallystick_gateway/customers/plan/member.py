@@ -96,9 +96,12 @@ class _MemberPlan:
         """Plans a budget whose key is on the ledger. `spender` can lower it."""
         builder, wanted, key = self.builder, member.wanted, member.first_key
         can_set = builder.owner is not None
-        if self.standing is Standing.INACTIVE and not can_set and not wanted.needs_cursor:
+        awaits_return = self.standing is Standing.INACTIVE and not can_set
+        if awaits_return and not wanted.needs_cursor:
             return member  # the member's return sends any lost change
-        powers = Powers(can_set, can_lower=spender is not None, is_revived=is_revived)
+        powers = Powers(
+            can_set, can_lower=spender is not None, is_revived=is_revived, can_wait=awaits_return
+        )
         settled = builder.settle(wanted, key, powers, is_moved=is_moved)
         wanted = builder.add_budget(member.id, wanted, key, settled, self.requested, spender)
         return member.with_wanted(wanted)
@@ -309,6 +312,7 @@ class _WithoutActiveKey(_MemberPlan):
         # No key of the gateway can read the team's limits, let alone sign a pending change.
         if member.removed_at and (unsent := periods.unsent(member.wanted)):
             self.builder.report(ProblemKind.UNSIGNED, member.id, unsent)
+            member = member.with_wanted(periods.reductions_postponed(member.wanted, self.restores))
         return _unregistered(member)
 
     def _plan_revoked(self, member: Member) -> Member:

@@ -16,12 +16,14 @@ from tallystick_gateway.store.wanted import LATEST, NEVER_KNOWN, PENDING, Change
 class Powers:
     """What the available keys can sign. A SPEND key can only lower its own limits.
 
-    `is_revived` if the plan itself lets the member pay under these limits again.
+    `is_revived` if the plan itself lets the member pay under these limits again. `can_wait` if the
+    member is inactive, so that a reduction can wait for the OWNER key that its return needs.
     """
 
     can_set: bool
     can_lower: bool = False
     is_revived: bool = False
+    can_wait: bool = False
 
 
 @dataclass(slots=True)
@@ -84,6 +86,8 @@ def _settle_period(
         return _seen(changes, adopted) if last.amount == in_force else (*changes, adopted)
     if _is_in_force(last, row, powers):
         return (*kept, adopted._replace(replaces=lost[0].replaces))
+    if powers.can_wait and _can_postpone(restores) and is_wider_than(in_force, last.amount):
+        return _postponed(changes)
     if not _may_send(history, restores, powers, result):
         return (*kept, adopted)
     result.sent.append(history.period)
@@ -209,12 +213,32 @@ def unsent(wanted: Wanted) -> Budget:
 
 def postponed(wanted: Wanted) -> Wanted:
     """Gives pending changes a position that any restore discards, since the plan sends none."""
-
-    def mark(change: Change) -> Change:
-        return change._replace(cursor=Cursor.at(LATEST)) if change.cursor == PENDING else change
-
-    marked = {period: tuple(map(mark, changes)) for period, changes in wanted.periods.items()}
+    marked = {period: _postponed(changes) for period, changes in wanted.periods.items()}
     return replace(wanted, periods=marked)
+
+
+def reductions_postponed(wanted: Wanted, restores: Restores) -> Wanted:
+    """Postpones the periods whose last change lowers the limit, if that keeps them for later."""
+    if not _can_postpone(restores):
+        return wanted
+    reductions = {
+        period: _postponed(changes)
+        for period, changes in wanted.periods.items()
+        if is_wider_than(changes[-1].replaces, changes[-1].amount)
+    }
+    return replace(wanted, periods={**wanted.periods, **reductions})
+
+
+def _can_postpone(restores: Restores) -> bool:
+    """Whether a later plan sends a postponed change. Before any restore, it counts as confirmed."""
+    return not restores.has_kept(Cursor.at(LATEST))
+
+
+def _postponed(changes: tuple[Change, ...]) -> tuple[Change, ...]:
+    return tuple(
+        each._replace(cursor=Cursor.at(LATEST)) if each.cursor == PENDING else each
+        for each in changes
+    )
 
 
 def amount_of(row: LimitRow | None) -> int | None:
