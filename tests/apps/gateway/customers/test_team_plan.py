@@ -1,6 +1,7 @@
 """What a plan does about keys that are lost, revoked, evicted or refused, without any I/O."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +11,7 @@ from tallystick_gateway.customers.plan import TEAM, LedgerRows, Means, Request, 
 from tallystick_gateway.customers.plan.key_chains import successor
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.members import Member
-from tallystick_gateway.store.wanted import PENDING, Change, Wanted
+from tallystick_gateway.store.wanted import LATEST, PENDING, Change, Wanted
 
 KEPT, LOST, ID = Cursor.at(101), Cursor.at(102), bytes(range(16))
 OWNER, PARENT, SPENDER, OTHER = (SigningKey(bytes([x]) * 32) for x in range(1, 5))
@@ -188,6 +189,20 @@ def test_a_removed_members_pending_change_waits_for_its_return_after_a_restore(l
     last = result.members[0].wanted.periods["total"][-1]
     is_waiting = last.amount == 50 and not restores.has_kept(last.cursor or KEPT)
     assert is_waiting == (not expected)
+
+
+@pytest.mark.parametrize("can_read_keys", [False, True])
+@pytest.mark.parametrize(("amount", "replaces", "waits"), [(50, None, True), (None, 50, False)])
+def test_only_a_reduction_waits_for_a_removed_members_return(
+    can_read_keys, amount, replaces, waits
+):
+    pending = Wanted({"total": (Change(amount, replaces, "", 0, PENDING),)}, KEPT, restored_at=0)
+    rows = ledger(revoked=[SPENDER]) if can_read_keys else replace(ledger(), keys={})
+    if replaces:
+        limit = SimpleNamespace(amount=replaces, zone=ID)
+        rows = replace(rows, limits={public(SPENDER): {"total": limit}})
+    (member,) = planned(ann(removed_at=1).with_wanted(pending), rows, UNMANAGED).members
+    assert (member.wanted.periods["total"][-1].cursor == Cursor.at(LATEST)) == waits
 
 
 @pytest.mark.parametrize(
