@@ -65,7 +65,7 @@ def _check_rejections(book: PriceCatalog, path: Path, *, is_restart: bool) -> No
     An unreadable token price or band raises `ConfigurationError`, or only warns with `is_restart`.
     Anything else that was left out causes a warning.
     """
-    rejections = find_rejections(book)
+    rejections = find_rejections(book, for_routes=True)
     if rejections.blocking:
         problem = f"Some prices in {path} cannot be read: {describe(rejections.blocking)}."
         _refuse(problem, advice_for(rejections.blocking), is_restart=is_restart)

@@ -8,7 +8,7 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices import Card, PriceCatalog, Reason
-from tallystick.prices._rejections import advice_for, describe, find_rejections
+from tallystick.prices._rejections import advice_for, describe, describe_for_card, find_rejections
 from tallystick.prices.catalog import Found
 from tallystick.resources.price_lists import doubts_about
 from tallystick.texts.escaping import for_csv, for_terminal
@@ -54,7 +54,7 @@ def check_rejections(
             advice=f"{advice_for(rejections.blocking)} Or choose other models with --model.",
         )
     if rejections.others:
-        warning = f"Warning: left out of {source}: {describe(rejections.others)}."
+        warning = f"Warning: left out of {source}: {describe_for_card(rejections.others)}"
         typer.echo(for_terminal(warning), err=True)
 
 

@@ -4,6 +4,9 @@ An import leaves out what it cannot read. Without a token price, a route would b
 a broader meter's price, and without a band, long calls would cost as much as short ones. So these
 prevent the sale. Anything else that is left out, such as a price per second or an entry without
 prices, is only worth a warning: nothing is then sold at a wrong price.
+
+A zero prevents only a route's sale. Public catalogs mark with it what is not sold, and a rate card
+refuses the usage that needs a missing price.
 """
 
 import re
@@ -22,9 +25,11 @@ _DIRECTION: Final = re.compile("input|output|cache|prompt|completion|reasoning|t
 _OTHER_ITEMS: Final = re.compile(
     "second|minute|hour|image|pixel|char|page|query|request|message|session"
 )
+_ZEROS: Final = frozenset({Reason.ZERO, Reason.ZERO_BAND})
 _FIXES: Final = {
     Reason.NOT_A_NUMBER: "Write prices as JSON numbers, without quotation marks.",
-    Reason.INEXACT: "Round prices to 9 decimals per million tokens.",
+    Reason.INEXACT: "Round prices to 9 decimals per million tokens, or use `tallystick card "
+    "publish --repair`.",
     Reason.NO_METER: "Spell fields as input_cost_per_token_above_200k_tokens in LiteLLM's format, "
     "or as input_mtok in that of genai-prices.",
     Reason.ZERO: "Remove the field of a price that does not apply. For a price of zero, write free "
@@ -41,9 +46,16 @@ class Rejections:
 
 
 def find_rejections(
-    book: PriceCatalog, provider: str | None = None, models: Collection[str] | None = None
+    book: PriceCatalog,
+    provider: str | None = None,
+    models: Collection[str] | None = None,
+    *,
+    for_routes: bool = False,
 ) -> Rejections:
-    """Returns the rejections that concern a sale of `models` of `provider`. None means all."""
+    """Returns the rejections that concern a sale of `models` of `provider`. None means all.
+
+    The sale is by rate card, unless it is `for_routes` of a gateway.
+    """
     listings = book.report._listings  # noqa: SLF001 - shared within this package
     items = [each for each in book.report.items if each.action is Action.REFUSED]
     # The import ignores fields that look like misspelt prices. Here they count as rejections.
@@ -56,7 +68,8 @@ def find_rejections(
         is_chosen = models is None or listing.model in models
         # HOLE marks a price that was dropped with a rejected band. Only that band is reported.
         if is_providers and is_chosen and item.reason is not Reason.HOLE:
-            (rejections.blocking if _blocks_sale(item, listing) else rejections.others).append(item)
+            blocks = _blocks_sale(item, listing) and (for_routes or item.reason not in _ZEROS)
+            (rejections.blocking if blocks else rejections.others).append(item)
     return rejections
 
 
@@ -84,6 +97,17 @@ def describe(items: Sequence[Item]) -> str:
     texts = [_describe(item) for item in items[:_SHOWN]]
     more = [f"and {len(items) - _SHOWN} more"] if items[_SHOWN:] else []
     return "; ".join(texts + more)
+
+
+def describe_for_card(items: Sequence[Item]) -> str:
+    """Returns the sentences of a warning about what a rate card leaves out.
+
+    A zero may have been meant as free, so zeros come first, and get advice.
+    """
+    text = f"{describe(sorted(items, key=lambda item: item.reason not in _ZEROS))}."
+    if any(item.reason is Reason.ZERO for item in items):
+        text += " If zero means free, use --free-zeros, or ImportPolicy(free_zeros=True)."
+    return text
 
 
 def _describe(item: Item) -> str:

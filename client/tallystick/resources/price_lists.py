@@ -18,7 +18,7 @@ from tallystick.base.connection import Connection
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.prices import ANY, Card, ImportPolicy, PriceCatalog, Reason, Seller, open_book
-from tallystick.prices._rejections import advice_for, describe, find_rejections
+from tallystick.prices._rejections import advice_for, describe, describe_for_card, find_rejections
 from tallystick.prices.catalog import Found
 from tallystick.prices.ledger_records import (
     LedgerCard,
@@ -92,8 +92,9 @@ class PriceLists(Resource):
         changed, the new card supersedes the old one.
 
         For a path, floating-point noise is rounded, an unreadable token price or band of a
-        published model is an error, and other rejected prices are logged. A catalog is used as you
-        imported it: only a token price or band with an unknown name is an error.
+        published model is an error, and zeros and other rejected prices are left out and logged. A
+        catalog is used as you imported it: only a token price or band with an unknown name is an
+        error.
 
         Args:
             book: The price catalog, or its path. See `tallystick.prices`.
@@ -333,7 +334,7 @@ def _open_own_list(path: Path, seller: Seller, models: Sequence[str] | None) -> 
             advice=advice_for(rejections.blocking),
         )
     if rejections.others:
-        _LOG.warning("Left out of %s: %s.", path, describe(rejections.others))
+        _LOG.warning("Left out of %s: %s", path, describe_for_card(rejections.others))
     return book
 
 
@@ -352,7 +353,7 @@ def _check_imported(
             f"Some prices cannot be read: {describe(misspelt)}.", advice=advice_for(misspelt)
         )
     if warns and (left_out := found.blocking + found.others):
-        _LOG.warning("Left out of the price catalog: %s.", describe(left_out))
+        _LOG.warning("Left out of the price catalog: %s", describe_for_card(left_out))
 
 
 def models_of(card: Card, wanted: Sequence[str] | None) -> tuple[list[str], list[str]]:

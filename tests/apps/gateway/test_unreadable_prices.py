@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 
 from tallystick.errors import InvalidArgument, TallystickError
-from tallystick.prices import ImportPolicy, Reason, Seller, open_book
+from tallystick.prices import Bundled, ImportPolicy, Reason, Seller, data, open_book
 from tallystick.resources import price_lists
 from tallystick_cli.support.rate_card_checks import check_rejections
 from tallystick_cluster.commands import dev
@@ -88,7 +88,10 @@ def test_one_changed_price_or_suffix_is_sold_or_refused(path, sell, write, divis
         except TallystickError:
             assert change == "unreadable" or suffixes.get(meter, BAND) != BAND, path.read_text()
             continue
-        assert change != "unreadable", path.read_text()
+        if change == "unreadable":
+            assert (sell, repr(values[meter, is_band])) == (on_card, "0"), path.read_text()
+            assert meter + "_above_200000" * is_band not in sold
+            continue
         for (each, band), count in cents.items():
             name = f"{each}_above_{thresholds[each]}" if band else each
             assert sold.get(name) == Decimal(count) / 100, path.read_text()
@@ -99,7 +102,6 @@ def test_one_changed_price_or_suffix_is_sold_or_refused(path, sell, write, divis
     [
         ("cache_read_input_token_cost", "1e-7"),
         ("input_cost_per_token", "1e-6"),
-        ("output_cost_per_token", 0),
         ("output_cots_per_token", 1e-6),
         ("output_price", 1e-6),
         ("output", 4),
@@ -119,6 +121,38 @@ def test_a_refusal_names_the_field_and_concerns_only_its_model(path, field, valu
         check_rejections(book, "prices.json", "acme", ["m", "n"])
     check_rejections(book, "prices.json", "acme", ["n"])
     check_rejections(book, "prices.json", "other", None)
+
+
+@pytest.mark.parametrize(
+    "field", ["output_cost_per_token", FIELDS["cache_write"], f"input_cost_per_token{BAND}"]
+)
+def test_a_zero_is_refused_for_a_route_and_left_out_of_a_card(path, field, capsys, caplog):
+    path.write_text(json.dumps({"m": CHAT | {"output_cost_per_token": 4e-6, field: 0}}))
+    with pytest.raises(ConfigurationError, match=f"m: {field} is"):
+        read_prices(path, "USD")
+    check_rejections(open_book(path), "prices.json", "acme", None)
+    on_card(path)
+    for warning in (capsys.readouterr().err, caplog.text):
+        assert f"m: {field} is '0'" in warning
+        assert ("--free-zeros" in warning) == (BAND not in field)
+
+
+@pytest.mark.thorough
+def test_litellms_own_file_is_refused_only_for_prices_that_need_a_repair(path):
+    path.write_bytes(data.read(Bundled.LITELLM.value))
+    book, refused = open_book(path, ImportPolicy(round_noise=True)), []
+    for provider in book.providers:
+        try:
+            check_rejections(book, "prices.json", provider, None)
+        except InvalidArgument as error:
+            refused.append((provider, "--repair" in error.advice))
+    # Its prices are yuan divided by 7.
+    assert (len(book.providers), refused) == (128, [("bigmodel", True)])
+    check_rejections(open_book(path, ImportPolicy(repair=True)), "prices.json", "bigmodel", None)
+    assert (
+        "gpt-4o"
+        in price_lists._open_own_list(path, Seller("openai"), None).card("openai", 0).models
+    )
 
 
 @pytest.mark.parametrize(
