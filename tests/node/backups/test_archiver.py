@@ -76,7 +76,8 @@ def test_the_log_is_copied_while_a_snapshot_is_written(tmp_path, snapshot_may_en
         snapshot_may_end.set()
         assert extend_archive(ledger, backup, building, FAST)[1]
     archive_once(ledger, undisturbed := Backup.create(tmp_path / "other", ledger.genesis))
-    assert backup.contents.epoch == undisturbed.contents.epoch
+    # Not the sizes: now and then, isal compresses the same bytes differently on another thread.
+    assert backup.contents.epoch.name == undisturbed.contents.epoch.name
     assert backup.contents.epoch.number == 2
 
 
