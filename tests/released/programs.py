@@ -22,6 +22,7 @@ RELEASES = {
     "0.8.0": "69ef0680",
     "0.9.0": "7ef58167",
     "0.10.0": "c7f7857d",
+    "0.11.0": "fac13eaf",
 }
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.
