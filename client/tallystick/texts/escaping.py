@@ -24,9 +24,11 @@ _UNSEEN: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
 _JOINERS: Final = "\u200c\u200d"  # needed by emoji and by some languages
 _FORMULA: Final = re.compile(r"[\s\ufeff]*[=+\-@\uff1d\uff0b\uff0d\uff20]|[\t\r\n]")
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+(\.[0-9]+)?")
-# More than the 15 digits that a spreadsheet keeps, leading zeros, or an exponent.
+# More than the 15 digits that a spreadsheet keeps, leading zeros, an exponent, or a phone
+# number's plus sign.
 _CHANGED: Final = re.compile(
-    r"[+-]?(?:0*[1-9][0-9]{15,}|0[0-9]+|[0-9]+(?:\.[0-9]+)?e[+-]?[0-9]+)", re.IGNORECASE
+    r"[+-]?(?:0*[1-9][0-9]{15,}|0[0-9]+|[0-9]+(?:\.[0-9]+)?e[+-]?[0-9]+)|\+[0-9]+(?:\.[0-9]+)?",
+    re.IGNORECASE,
 )
 _EXACT_IN_JAVASCRIPT: Final = 2**53
 TEXT_SUFFIX: Final = "_text"

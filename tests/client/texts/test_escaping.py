@@ -54,13 +54,23 @@ def test_shell_escaping_yields_a_single_argument(text: str) -> None:
     assert shlex.split(f"tallystick {for_shell(text)} x") == ["tallystick", text, "x"]
 
 
-@pytest.mark.parametrize("text", ["", "m-large", "-12.50", "-5", "+5", "0", "0.5", "1=1", "a@b"])
+@pytest.mark.parametrize("text", ["", "m-large", "-12.50", "-5", "0", "0.5", "1=1", "a@b"])
 def test_csv_escaping_leaves_safe_cells_unchanged(text: str) -> None:
     assert for_csv(text) == text
 
 
 @pytest.mark.parametrize(
-    "text", ["1782907200123456789", "-1234567891234567", "0042", "12e3", "0" * 64, "1" * 32]
+    "text",
+    [
+        "1782907200123456789",
+        "-1234567891234567",
+        "0042",
+        "12e3",
+        "0" * 64,
+        "1" * 32,
+        "+4915112345678",
+        "+1.5550100",
+    ],
 )
 def test_long_numbers_survive_a_spreadsheet(text: str) -> None:
     """A tab makes a spreadsheet treat it as text, and number parsers ignore the tab."""
