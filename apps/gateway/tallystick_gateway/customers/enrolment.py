@@ -347,7 +347,7 @@ async def assign_mandates(
             rows += await _received(client, wanted, signer)
     payer = _mandated_payer(rows, wanted, customer, joined)
     if checks_customer:  # one mandate settles it, because all are from one account
-        _require_given_by(rows[0], customer, await _payer_of(client, database, rows[0]))
+        _require_given_by(rows[0], customer, (await _payers_of(client, database, rows[:1]))[0])
     await to_thread(KnownMandates(database).assign, rows)
     return payer
 
@@ -369,7 +369,8 @@ async def active_mandates(
             rows += await client.mandates(payee.principal, signer=payee)
         active = [x for x in rows if x.payee == payee.principal and not x.is_over(now_ns)]
         if account is None:
-            given = [x for x in active if await _payer_of(client, database, x) == customer]
+            payers = await _payers_of(client, database, active)
+            given = [x for x, payer in zip(active, payers, strict=True) if payer == customer]
         else:
             given = [x for x in active if x.payer_account == account]
         if given:
@@ -399,16 +400,19 @@ def _require_given_by(row: MandateRow, customer: PrincipalId, owner: PrincipalId
         )
 
 
-async def _payer_of(client: AsyncClient, database: Database, row: MandateRow) -> PrincipalId | None:
-    """Returns who gave a mandate, or None if that is unknown.
+async def _payers_of(
+    client: AsyncClient, database: Database, rows: list[MandateRow]
+) -> list[PrincipalId | None]:
+    """Returns who gave each mandate, or None where that is unknown.
 
     Nodes show a payee only the paying account. Its owner follows from the account's name in the
     address book, `OWNER.UNIT`, or else from an earlier API key.
     """
-    if owner := _owner_by_name(client._connection.ids.known, row.payer_account):  # noqa: SLF001
-        return owner
-    known = await to_thread(customers.find, database, row.payer_account.hex())
-    return PrincipalId(bytes.fromhex(known.principal)) if known else None
+    owners = _owners_by_name(client._connection.ids.known)  # noqa: SLF001
+    for account in {row.payer_account for row in rows} - owners.keys():
+        if known := await to_thread(customers.find, database, account.hex()):
+            owners[account] = PrincipalId(bytes.fromhex(known.principal))
+    return [owners.get(row.payer_account) for row in rows]
 
 
 def payer_warning(book: AddressBook | None, account: AccountId) -> str:
@@ -416,7 +420,7 @@ def payer_warning(book: AddressBook | None, account: AccountId) -> str:
 
     An earlier API key is no proof, because it may have been the same mistake.
     """
-    return "" if book and _owner_by_name(book, account) else _unknown_owner(account)
+    return "" if book and account in _owners_by_name(book) else _unknown_owner(account)
 
 
 def _unknown_owner(account: AccountId) -> str:
@@ -426,13 +430,14 @@ def _unknown_owner(account: AccountId) -> str:
     )
 
 
-def _owner_by_name(book: AddressBook, account: AccountId) -> PrincipalId | None:
-    """Returns the owner of an account that is named `OWNER.UNIT`. Other names prove nothing."""
+def _owners_by_name(book: AddressBook) -> dict[AccountId, PrincipalId]:
+    """Returns the owners of the accounts that are named `OWNER.UNIT`. Other names prove nothing."""
+    owners: dict[AccountId, PrincipalId] = {}
     for name, entry in book.accounts.items():
         owner, _, unit = name.rpartition(".")
-        if entry.id == account and unit.upper() == entry.unit and owner in book.principals:
-            return book.principals[owner]
-    return None
+        if unit.upper() == entry.unit and owner in book.principals:
+            owners.setdefault(entry.id, book.principals[owner])
+    return owners
 
 
 async def _received(client: AsyncClient, wanted: set[MandateId], payee: Signer) -> list[MandateRow]:
