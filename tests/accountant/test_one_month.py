@@ -88,6 +88,10 @@ def test_a_bill_between_two_records_is_exact_to_the_nanosecond(market, party):
 def test_a_bill_names_its_period_and_refuses_two(market):
     summary = market.profile.text("bill ann --to 1980-01-01T12:00 --zone Asia/Tokyo", "ann")
     assert summary.startswith("ann, from the beginning to 1980-01-01 12:00:00, Asia/Tokyo: you ")
+    shown = market.profile.json(
+        "bill ann --from 1970-01-02 --to 1970-01-03 --zone Asia/Tokyo", "ann"
+    )
+    assert (shown["from_ns"], shown["to_ns"]) == (15 * 3_600 * SECOND, 39 * 3_600 * SECOND)
     for bound in ("--from", "--to"):
         refused = market.profile.run(f"bill --month 1990-01 {bound} 1990-01-05", "shop")
         assert refused.exit_code == 2
