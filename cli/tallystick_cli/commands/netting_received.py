@@ -4,22 +4,36 @@ The record is an ordinary transfer back to the sender, so the ledger does not kn
 wire. All checks are made here, before it is sent.
 """
 
-from typing import Annotated
+import re
+import unicodedata
+from contextlib import suppress
+from typing import Annotated, Final
 
 import typer
 
 from tallystick.building.references import key_number, reference_number
 from tallystick.errors import FundsRefused, InvalidArgument
+from tallystick.reading.netting_state import position_of
 from tallystick.reading.posting import Posting, Side
 from tallystick.texts.escaping import for_terminal
 from tallystick_cli.support.formatting import moment
-from tallystick_cli.support.open_debts import OpenDebts, cent_of, describe_debt, read_open_debts
+from tallystick_cli.support.open_debts import (
+    OpenDebts,
+    cent_of,
+    describe_debt,
+    memberships,
+    read_open_debts,
+)
 from tallystick_cli.support.options import Options
+from tallystick_cli.support.posted_records import try_read
 from tallystick_cli.support.session import Session
-from tallystick_ledger.ids import AccountId, UnitId
+from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import AccountRow
+
+# A number such as 2.500, in which many countries' banks mean the point as a thousands separator.
+_THREE_DECIMALS: Final = re.compile(r"(?<![\w.,'])([1-9][0-9]{0,2})\.([0-9]{3})(?![0-9])")
 
 
 def received(
@@ -49,15 +63,15 @@ def received(
     with options.session(sends=True, owner=account) as opened:
         own = opened.book.account(account)
         debts = _read_own_debts(opened, own)
-        other = _senders_account(opened, sender, debts.row.unit)
+        other = _senders_account(opened, sender, debts)
         wired = _parse_wire(opened, amount, debts.row)
         owed = debts.owed_by.get(other, 0)
-        key = _key_in_any_case(debts, reference, key)
-        earlier = _find_earlier(opened, debts, key, other, wired)
+        earlier = _find_earlier(opened, debts, reference, other, wired)
         if earlier:
             steps, sequence, at_ns = earlier.amount, earlier.sequence, earlier.timestamp_ns
             is_repeat = True
         else:
+            _refuse_if_thousands(opened, debts, other, amount, wired)
             steps = _amount_to_record(opened, debts, other, wired)
             try:
                 # If a concurrent run has just recorded this wire, `replay` returns its receipt.
@@ -70,7 +84,7 @@ def received(
                 )
                 raise
             sequence, at_ns, is_repeat = receipt.sequence, receipt.timestamp_ns, receipt.replayed
-            owed -= steps
+            owed = _owed_afterwards(opened, own, other, sequence, owed - steps)
             _warn_of_equal_wire(opened, debts, other, steps, sequence)
         wire = f"{opened.format_for(steps, own)} from {opened.book.account_name(other)}"
         remaining = describe_debt(opened, debts.row, other, owed)
@@ -109,14 +123,23 @@ def _read_own_debts(opened: Session, account: AccountId) -> OpenDebts:
     return debts
 
 
-def _key_in_any_case(debts: OpenDebts, reference: str, key: int) -> int:
-    """Returns the key of a wire that has this reference in lower or upper case, or else `key`.
+def _owed_afterwards(
+    opened: Session, account: AccountId, sender: AccountId, sequence: int, computed: int
+) -> int:
+    """Returns what `sender` owes after the new record `sequence`, or `computed` if the read fails.
 
-    The ledger stores only a hash of each reference, so mixed case cannot be searched for.
+    It warns if simultaneous records have together exceeded the debt, which no check before can see.
     """
-    used = {each.reference for each in debts.postings if each.side is Side.DEBIT}
-    spellings = (key, reference_number(reference.lower()), reference_number(reference.upper()))
-    return next((spelling for spelling in spellings if spelling in used), key)
+    debts = try_read(lambda: read_open_debts(opened, account), None)
+    if debts is None:
+        return computed
+    owed = debts.owed_by.get(sender, 0)
+    if owed <= -cent_of(opened, debts.row.unit):
+        _warn(
+            "With another record at the same time, more is recorded than was open. If this one is "
+            f"wrong, its sender undoes it with `tallystick refund {sequence} AMOUNT`."
+        )
+    return owed
 
 
 def _warn_of_equal_wire(
@@ -124,40 +147,50 @@ def _warn_of_equal_wire(
 ) -> None:
     """Warns if the new record `sequence` may repeat a wire under a mistyped reference.
 
-    It looks for a transfer of the same amount back to `sender` that was made since the latest
-    settlement and has not been refunded. `debts` was read before the new record, and so lacks it.
+    `debts` was read before the new record, and so lacks it.
     """
-    refunded = {each.cited for each in debts.postings}
-    for earlier in reversed(debts.postings):
-        if earlier.cause == Cause.NETTING.name:
-            return  # equal wires in different months are usual
-        is_equal = (earlier.counterparty, earlier.posted_change) == (sender, -steps)
-        if is_equal and earlier.cause == Kind.TRANSFER.name and earlier.sequence not in refunded:
-            amount = opened.format_amount(steps, debts.row.unit)
-            warning = (
-                f"Record {earlier.sequence} has the same sender and amount, with another "
-                "reference. If only one wire has arrived, its sender undoes the new record with "
-                f"`tallystick refund {sequence} {amount}`."
-            )
-            typer.echo(for_terminal(f"tallystick: warning: {warning}"), err=True)
-            return
+    earlier = _latest_equal_wire(opened, debts, sender, steps)
+    settlements = [each.sequence for each in debts.postings if each.cause == Cause.NETTING.name]
+    if earlier and earlier.sequence > settlements[-1]:  # equal wires in different months are usual
+        amount = opened.format_amount(steps, debts.row.unit)
+        _warn(
+            f"Record {earlier.sequence} has the same sender and amount, with another reference. If "
+            "only one wire has arrived, its sender undoes the new record with "
+            f"`tallystick refund {sequence} {amount}`."
+        )
 
 
-def _senders_account(opened: Session, sender: str, unit: UnitId) -> AccountId:
+def _warn(text: str) -> None:
+    typer.echo(for_terminal(f"tallystick: warning: {text}"), err=True)
+
+
+def _senders_account(opened: Session, sender: str, debts: OpenDebts) -> AccountId:
     """Resolves `--from`, which may also be the OWNER of an account named OWNER.UNIT.
 
-    The account must hold `unit`, unless the address book does not have its unit.
+    The account must hold the unit of `debts`, unless the address book does not have its unit.
     """
-    symbol = opened.book.symbol(unit)
+    symbol = opened.book.symbol(debts.row.unit)
     owners_account = f"{sender}.{symbol.lower()}"
     is_owner = sender not in opened.book.accounts and owners_account in opened.book.accounts
-    account = opened.book.account(owners_account if is_owner else sender)
-    if opened.cached_unit(account) not in {None, unit}:
+    try:
+        account = opened.book.account(owners_account if is_owner else sender)
+    except InvalidArgument:
+        # The address book would suggest a similar name, which can be another company's.
+        raise InvalidArgument(
+            f"Unknown sender: {sender!r}. Nothing was recorded.",
+            advice=f"Name its settlement account, in the same case. {_debtors(opened, debts)}",
+        ) from None
+    if opened.cached_unit(account) not in {None, debts.row.unit}:
         raise InvalidArgument(
             f"{sender} does not hold {symbol}. Nothing was recorded.",
             advice="Name the sender's settlement account, as `tallystick netting show` does.",
         )
     return account
+
+
+def _debtors(opened: Session, debts: OpenDebts) -> str:
+    lines = [describe_debt(opened, debts.row, *x) for x in debts.owed_by.items() if x[1] > 0]
+    return f"Open for you: {'; '.join(lines) or 'nothing'}."
 
 
 def _parse_wire(opened: Session, words: list[str], row: AccountRow) -> int:
@@ -174,34 +207,44 @@ def _parse_wire(opened: Session, words: list[str], row: AccountRow) -> int:
         raise
 
 
+def _refuse_if_thousands(
+    opened: Session, debts: OpenDebts, sender: AccountId, words: list[str], wired: int
+) -> None:
+    """Refuses a wire such as `2.500` if the sender owes enough for it to mean 2,500."""
+    found = _THREE_DECIMALS.search(unicodedata.normalize("NFKC", " ".join(words)))
+    if found and wired * 1_000 <= _most_to_wire(opened, debts, sender):
+        fraction = f"{found[0]}0" if found[2][-1] != "0" else found[0][:-1]
+        raise InvalidArgument(
+            f"{found[0]} is ambiguous: its point may separate thousands. Nothing was recorded.",
+            advice=f"Write {found[1]}{found[2]} or {fraction}.",
+        )
+
+
 def _find_earlier(
-    opened: Session, debts: OpenDebts, key: int, sender: AccountId, wired: int
+    opened: Session, debts: OpenDebts, reference: str, sender: AccountId, wired: int
 ) -> Posting | None:
     """Returns the transfer that has already recorded this wire, or None if there is none.
 
-    It searches the account's history, because the ledger's idempotency keys expire. A transfer also
-    matches if rounding it up to a cent gives `wired`: see `_amount_to_record`.
+    It searches the account's history, because the ledger's idempotency keys expire. A transfer
+    under another spelling of the reference counts only if it has this sender and amount.
 
     Raises:
         InvalidArgument: The reference belongs to another wire, or to one that was refunded.
     """
-    uses = [
-        each
-        for each in debts.postings
-        if (each.cause, each.side, each.reference) == (Kind.TRANSFER.name, Side.DEBIT, key)
-    ]
-    cent = cent_of(opened, debts.row.unit)
-    for use in uses:
+    key, spellings = reference_number(reference), _spellings(reference)
+    exact = [each for each in _records(debts) if each.reference == key]
+    equal = [x for x in _equal_wires(opened, debts, sender, wired) if x.reference in spellings]
+    for use in exact or equal:
         if refund := next((each for each in debts.postings if each.cited == use.sequence), None):
             raise InvalidArgument(
                 f"Record {use.sequence} already has this reference, and record {refund.sequence} "
                 "has refunded it. Nothing was recorded.",
                 advice="To record the wire again, use a new reference.",
             )
-        if use.counterparty == sender and wired in {use.amount, _round_up(use.amount, cent)}:
+        if use in equal:
             return use
-    if uses:
-        first = uses[0]
+    if exact:
+        first = exact[0]
         raise InvalidArgument(
             f"Record {first.sequence} already has this reference, for "
             f"{opened.format_amount(first.amount, debts.row.unit)} from "
@@ -210,6 +253,48 @@ def _find_earlier(
             f"it with `tallystick refund {first.sequence} AMOUNT`, and you use a new reference.",
         )
     return None
+
+
+def _spellings(reference: str) -> set[int]:
+    """Returns the keys of a reference as it is, in NFKC, without spaces, and in either case.
+
+    The ledger stores only a hash of each reference. So a record that has spaces, mixed case or
+    full-width characters is found only by a reference that has them too.
+    """
+    texts = {reference, unicodedata.normalize("NFKC", reference)}
+    texts |= {"".join(each.split()) for each in texts}
+    keys = set[int]()
+    for text in texts | {each.lower() for each in texts} | {each.upper() for each in texts}:
+        with suppress(InvalidArgument):  # such as `- 5`, which has become a negative number
+            keys.add(reference_number(text))
+    return keys - {0}  # a transfer without a reference has 0
+
+
+def _records(debts: OpenDebts) -> list[Posting]:
+    """Returns the account's outgoing transfers, which is how wires are recorded."""
+    return [x for x in debts.postings if (x.cause, x.side) == (Kind.TRANSFER.name, Side.DEBIT)]
+
+
+def _equal_wires(opened: Session, debts: OpenDebts, sender: AccountId, wired: int) -> list[Posting]:
+    """Returns the records with this sender and amount, oldest first.
+
+    A record also matches if rounding it up to a cent gives `wired`: see `_amount_to_record`.
+    """
+    cent = cent_of(opened, debts.row.unit)
+    return [
+        each
+        for each in _records(debts)
+        if each.counterparty == sender and wired in {each.amount, _round_up(each.amount, cent)}
+    ]
+
+
+def _latest_equal_wire(
+    opened: Session, debts: OpenDebts, sender: AccountId, wired: int
+) -> Posting | None:
+    """Returns the latest record with this sender and amount that has not been refunded."""
+    refunded = {each.cited for each in debts.postings}
+    equal = _equal_wires(opened, debts, sender, wired)
+    return next((each for each in reversed(equal) if each.sequence not in refunded), None)
 
 
 def _amount_to_record(opened: Session, debts: OpenDebts, sender: AccountId, wired: int) -> int:
@@ -224,22 +309,52 @@ def _amount_to_record(opened: Session, debts: OpenDebts, sender: AccountId, wire
     row, owed = debts.row, debts.owed_by.get(sender, 0)
     if not wired:
         raise InvalidArgument("A wire of zero cannot be recorded.")
+    if wired <= _most_to_wire(opened, debts, sender):
+        return wired if wired <= row.available else min(wired, owed)
+    debt, advice = describe_debt(opened, row, sender, owed), _advice(opened, debts, sender, wired)
     if owed <= 0:
-        debtors = [describe_debt(opened, row, *x) for x in debts.owed_by.items() if x[1] > 0]
         raise InvalidArgument(
-            f"{opened.book.account_name(sender)} owes you nothing: "
-            f"{describe_debt(opened, row, sender, owed)}. Nothing was recorded.",
-            advice="Only a wire's recipient records it. Wire back any money that was not owed. "
-            f"Open for you: {'; '.join(debtors) or 'nothing'}.",
+            f"{opened.book.account_name(sender)} owes you nothing: {debt}. Nothing was recorded.",
+            advice=f"Only a wire's recipient records it. {_debtors(opened, debts)} {advice}",
         )
-    if wired > _round_up(owed, cent_of(opened, row.unit)):
-        raise InvalidArgument(
-            f"{opened.format_amount(wired, row.unit)} is more than is open: "
-            f"{describe_debt(opened, row, sender, owed)}. Nothing was recorded.",
-            advice="Check the amount. If too much has arrived, record what is open, and wire the "
-            "rest back.",
+    raise InvalidArgument(
+        f"{opened.format_amount(wired, row.unit)} is more than is open: {debt}. Nothing was "
+        "recorded.",
+        advice=advice,
+    )
+
+
+def _advice(opened: Session, debts: OpenDebts, sender: AccountId, wired: int) -> str:
+    """Says what to do with a wire that exceeds its sender's debt.
+
+    The money is to be wired back only if it is neither recorded already nor about to be owed.
+    """
+    advice = []
+    if earlier := _latest_equal_wire(opened, debts, sender, wired):
+        advice.append(
+            f"Record {earlier.sequence} of {moment(earlier.timestamp_ns)} has the same sender and "
+            "amount, with another reference. If that is this wire, nothing is left to do."
         )
-    return wired if wired <= row.available else min(wired, owed)
+    joined = try_read(lambda: [*memberships(opened, debts.row.account)], None)
+    if joined is None:
+        advice.append("Check with `tallystick netting show` whether a window awaits settlement.")
+    elif any(position_of(state.closed, account).due for state, account in joined):
+        advice.append(
+            "A closed window awaits settlement. Record a wire for that window once the clearing "
+            "house has run `netting settle`."
+        )
+    elif not earlier:
+        if any(position_of(state.open, account).due for state, account in joined):
+            advice.append("Record an advance for the open window once that is settled.")
+        advice.append(
+            "Money that returns your own overpayment needs no record. If the sender has paid too "
+            "much, record what is open, and wire the rest back."
+        )
+    return " ".join(advice)
+
+
+def _most_to_wire(opened: Session, debts: OpenDebts, sender: AccountId) -> int:
+    return _round_up(debts.owed_by.get(sender, 0), cent_of(opened, debts.row.unit))
 
 
 def _round_up(amount: int, cent: int) -> int:

@@ -1,19 +1,18 @@
 """The periods of netting windows, and what a member's amount to settle consists of."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC
 
 from tallystick.reading.netting_state import NettingState, position_of
 from tallystick.reading.posting import Side
-from tallystick.statements.exports.invoice import sums_of
+from tallystick.statements.cache.sqlite_projection import Projection
+from tallystick.statements.reports import EntryKind, Selection, sums
 from tallystick.texts.timestamps import LAST_NS, format_instant
-from tallystick_cli.support.history_cache import current_projection
+from tallystick_cli.support.history_cache import caches_for_bills, current_projection
 from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.report_period import Period, iter_exports
+from tallystick_cli.support.report_period import Period
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import NS_PER_S, AccountId
-from tallystick_ledger.records import Kind
-from tallystick_ledger.results import Cause
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,37 +63,45 @@ def read_window_sum(
 ) -> WindowSum:
     """Returns an account's figures in the closed window, whose period is `period`.
 
-    The ledger supplies the net position. The other figures come from the local history cache, which
-    is updated first.
+    The ledger supplies the net position. The other figures come from the sums in the cache of
+    `bill`, which is updated first.
 
     Raises:
         CommandFailed: The updated cache does not match the ledger.
     """
-    with current_projection(opened, [account], period.from_ns, rebuild=False) as (cache, compared):
+    caches = caches_for_bills(opened, [account])
+    current = current_projection(opened, [account], period.from_ns, caches, rebuild=False)
+    with current as (cache, compared), cache.snapshot():
         if compared.differing:
             raise CommandFailed(
                 "The local history cache does not match the ledger.",
-                advice=f"Run `tallystick statement --rebuild --account {account.hex()}`.",
+                advice=f"Delete {cache.path}, and run the command again.",
             )
-        with cache.snapshot():
-            charged = dict.fromkeys(Side, 0)
-            for exported in iter_exports(opened, cache, [account], period):
-                for (_, side, _, _), line in sums_of(exported, UTC).items():
-                    charged[side] += line.charged - line.given_back
-            transfers = settled = 0
-            for posting in cache.postings(account, period.from_ns, period.to_ns):
-                # The refund of a transfer counts as a transfer, because bills leave it out.
-                is_returned = posting.cited and cache.returns_transfer(account, posting.sequence)
-                if posting.cause == Kind.TRANSFER.name or is_returned:
-                    transfers += posting.posted_change
-                elif posting.cause == Cause.NETTED.name:
-                    # A settlement has cleared this much of the balance in the deferred unit.
-                    settled += posting.posted_change
-            opening = cache.columns_at(account, period.from_ns).balance
-            closing = cache.columns_at(account, period.to_ns).balance
+        charges = Selection([account], period.from_ns, period.to_ns)
+        sold, bought = (_net(cache, charges, side) for side in (Side.CREDIT, Side.DEBIT))
+        # The sums count refunds of transfers as transfers, and settlements too.
+        moves = replace(charges, kinds=[EntryKind.TRANSFER])
+        moved = _balance_change(cache, moves)
+        # Only the previous window was settled during this one. No two records share a timestamp.
+        settled = sum(
+            _balance_change(cache, replace(moves, from_ns=at_ns, to_ns=at_ns + 1))
+            for at_ns in (row.settled_at_ns for row in state.windows)
+            if at_ns > period.from_ns
+        )
     position = position_of(state.closed, account)
     to_settle = position.due - position.owes
-    # The previous window was settled during this one. What that left of the opening balance was
-    # carried in, and what this window leaves of the closing balance is carried out.
+    # What the settlement left of the opening balance was carried in, and what this window leaves of
+    # the closing balance is carried out. Only the difference of those balances matters.
+    opening, closing = 0, sold - bought + moved
     carried_over = (opening + settled) - (closing - to_settle)
-    return WindowSum(charged[Side.CREDIT], charged[Side.DEBIT], transfers, carried_over, to_settle)
+    return WindowSum(sold, bought, moved - settled, carried_over, to_settle)
+
+
+def _net(cache: Projection, selection: Selection, side: Side) -> int:
+    """Returns the selected amounts on one side, less their refunds."""
+    found = sums(cache, replace(selection, side=side))
+    return sum(each.charged - each.given_back for each in found.values())
+
+
+def _balance_change(cache: Projection, selection: Selection) -> int:
+    return _net(cache, selection, Side.CREDIT) - _net(cache, selection, Side.DEBIT)

@@ -5,12 +5,16 @@ by moving that much back. So what an account has got from another one, net, is w
 The ledger stores only each account's total, and the amounts by counterparty come from its history.
 """
 
+import time
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
-from tallystick.reading.history import HistoryFilter, Outcome
+from tallystick.errors import ConnectionFailed
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.reading.netting_state import NettingState
 from tallystick.reading.posting import Posting, postings_of
 from tallystick_cli.support.posted_records import try_read
 from tallystick_cli.support.session import Session
@@ -22,6 +26,7 @@ from tallystick_ledger.state_rows import AccountFlags, AccountRow
 _KINDS: Final = (Kind.SETTLE, Kind.TRANSFER, Kind.REFUND, Kind.DISPUTE_ANSWER)
 _CENT_DECIMALS: Final = 2
 _PAGE_RECORDS: Final = 1_000
+_WARNING_WAIT_S: Final = 2.0  # for each read that delays the receipt of a completed payment
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,15 +66,41 @@ def read_open_debts(opened: Session, account: AccountId) -> OpenDebts | None:
     Returns None if the key cannot read the account.
     """
     row = opened.fetch_account(account)
-    if row is None:
-        return None
-    history_filter = HistoryFilter(_KINDS, Outcome.EXECUTED)
-    records = opened.client.history(
-        account, wanted=history_filter, oldest_first=True, page_size=_PAGE_RECORDS
-    )
+    return None if row is None else _debts_of(row, _history(opened, account))
+
+
+def _history(
+    opened: Session, account: AccountId, wait_s: float | None = None
+) -> Iterator[HistoryRecord]:
+    """Yields the records that can change debts, oldest first.
+
+    Raises:
+        ConnectionFailed: A read has failed, or all pages together take longer than `wait_s`.
+    """
+    started, token = time.monotonic(), b""
+    while True:
+        left_s = None if wait_s is None else wait_s - (time.monotonic() - started)
+        if left_s is not None and left_s <= 0:
+            raise ConnectionFailed(f"Reading the history takes more than {wait_s:g} seconds.")
+        page = opened.client.history.page(
+            account,
+            wanted=HistoryFilter(_KINDS, Outcome.EXECUTED),
+            oldest_first=True,
+            page_size=_PAGE_RECORDS,
+            page_token=token,
+            deadline_s=left_s,
+        )
+        yield from page.records
+        if not (token := page.page_token):
+            return
+
+
+def _debts_of(row: AccountRow, records: Iterable[HistoryRecord]) -> OpenDebts:
     # `{}` stands for the account's earlier holds and channels. They can be left out, because
     # `_settlements_and_transfers` drops their postings anyway.
-    postings = (each for record in records for each in postings_of(record, account, {}).postings)
+    postings = (
+        each for record in records for each in postings_of(record, row.account, {}).postings
+    )
     return OpenDebts(row, _settlements_and_transfers(postings))
 
 
@@ -116,10 +147,10 @@ def debt_facts(
 
     One line has the total debt. With `payee`, another warns if the payer now owes that netting
     member, because the wrong side may have recorded a wire. `undo` is the command with which the
-    payee would reverse the transfer. A line is left out if its read fails, since the transfer
-    itself has succeeded.
+    payee would reverse the transfer. A line is left out if its read fails or is slow, since the
+    transfer itself has succeeded.
     """
-    row = try_read(lambda: opened.fetch_account(payer), None)
+    row = try_read(lambda: opened.client.accounts.get(payer, deadline_s=_WARNING_WAIT_S), None)
     if row is None or not row.credit_limit:  # without credit, an account cannot be in debt
         return []
     facts = []
@@ -130,7 +161,7 @@ def debt_facts(
     if payee is None or row.flags & AccountFlags.DEFERRED:
         return facts
     # A member can deepen one debt while its balance stays positive.
-    owed = try_read(lambda: _owed_to_member(opened, payer, payee), 0)
+    owed = try_read(lambda: _owed_to_member(opened, row, payee), 0)
     if owed < 0:
         warning = (
             f"Now {describe_debt(opened, row, payee, owed)}. Only a wire's recipient records it, "
@@ -140,17 +171,27 @@ def debt_facts(
     return facts
 
 
-def _owed_to_member(opened: Session, account: AccountId, other: AccountId) -> int:
-    """Returns what `other` owes `account`, or a negative amount for a debt to `other`.
+def _owed_to_member(opened: Session, row: AccountRow, other: AccountId) -> int:
+    """Returns what `other` owes the account in `row`, or a negative amount for a debt to `other`.
 
-    Returns 0 unless `account` is a netting member's settlement account that settles only on credit.
+    Returns 0 unless that is a netting member's settlement account that settles only on credit.
     """
-    # Settlement accounts are named in the netting state of each of the caller's deferred units.
-    deferred = {row.unit for row in opened.own_accounts() if row.flags & AccountFlags.DEFERRED}
-    states = filter(None, map(opened.client.netting.get, deferred))
-    if not any(each.settlement_account == account for state in states for each in state.members):
+    if not any(memberships(opened, row.account, _WARNING_WAIT_S)):
         return 0
-    debts = read_open_debts(opened, account)
+    debts = _debts_of(row, _history(opened, row.account, _WARNING_WAIT_S))
     # A remainder is money from another source, such as a deposit. A transfer from such an account
     # is an ordinary payment, and creates no debt.
-    return debts.owed_by.get(other, 0) if debts and not debts.remainder else 0
+    return 0 if debts.remainder else debts.owed_by.get(other, 0)
+
+
+def memberships(
+    opened: Session, account: AccountId, deadline_s: float | None = None
+) -> Iterator[tuple[NettingState, AccountId]]:
+    """Yields each of the signer's deferred accounts that settles into `account`, after the netting
+    state of its unit.
+    """
+    own = islice(opened.client.rows(AccountRow, deadline_s=deadline_s), _PAGE_RECORDS)
+    for unit in {row.unit for row in own if row.flags & AccountFlags.DEFERRED}:
+        if state := opened.client.netting.get(unit, deadline_s=deadline_s):
+            members = (each for each in state.members if each.settlement_account == account)
+            yield from ((state, each.account) for each in members)

@@ -1,14 +1,21 @@
 """The month's end: who wires whom, what is unpaid, and `netting received`."""
 
 import re
+import shlex
 from decimal import Decimal
+from functools import partial
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from tests.cli.commands.command_line import at_once, cluster, key_lookups, run
 from tests.client.cluster_profile import open_market
 
 from tallystick import ArchiveUnavailable, Client
+from tallystick.reading.history import RecordPage
+from tallystick_cli.commands import netting_received
+from tallystick_cli.support import open_debts
 
 __all__ = ["at_once", "cluster", "key_lookups", "run"]
 
@@ -32,13 +39,13 @@ class Labs:
 
     def do(self, *lines):
         for line in lines:
-            ran = self._run(*line.split())
+            ran = self._run(*shlex.split(line))
             assert ran.exit_code == 0, ran.err
         return ran
 
     def refused(self, line, exit_code=2):
         before = self.balances()
-        ran = self._run(*line.split())
+        ran = self._run(*shlex.split(line))
         assert (ran.exit_code, self.balances()) == (exit_code, before), ran.out
         return ran.err
 
@@ -120,6 +127,7 @@ def test_a_reference_belongs_to_one_wire(labs):
         (received("a", 62, "b").replace("b.due", "b"), "b.due owes a.due 61.00 DUE"),
         ("netting received a.iou 61 IOU --from b.iou --reference r", "No netting window"),
         (received("a", 61, "b", "0"), "Invalid idempotency key"),
+        (received("a", 61, "B"), "same case. Open for you: b.due owes a.due 61.00 DUE."),
     ],
 )
 def test_a_wire_that_is_not_owed_is_refused(labs, line, said):
@@ -205,18 +213,31 @@ def test_deposits_are_a_remainder_and_nobody_is_told_to_wire_them(labs):
 
 @pytest.mark.extended
 def test_show_works_without_the_history(labs, monkeypatch):
-    def fail(*_):
-        raise ArchiveUnavailable("The archive is unreachable.")
-
     labs.settle("b a 61")
-    monkeypatch.setattr("tallystick_cli.commands.netting_show.read_open_debts", fail)
+    monkeypatch.setattr("tallystick_cli.commands.netting_show.read_open_debts", unavailable)
     ran = labs.do("netting show IOU -k a")
     assert ("unpaid in a.due is unknown" in ran.err, "nothing" in ran.out) == (True, False)
 
 
+def test_the_closed_window_is_itemized_from_the_cache_of_bill(labs, tmp_path):
+    def pay(payer, payee, amount):
+        with Client.from_profile(key=payer) as client:
+            return client.payments.transfer(f"{payer}.iou", f"{payee}.iou", amount * 10**9).sequence
+
+    labs.settle("b a 20")
+    pay("a", "c", 3)
+    labs.do(f"dispute open {pay('b', 'a', 61)} 7 IOU", "netting close IOU -k house")
+    pay("b", "a", 13)
+    (shown,) = labs.do("netting show IOU -k a --json").json["closed_sums"]
+    figures = [int(shown[x]) for x in ("transfers", "carried_over", "remainder", "to_settle")]
+    assert figures == [58 * 10**9, -7 * 10**9, 0, 51 * 10**9]
+    assert [each.name for each in tmp_path.rglob("*.sqlite")] == ["tallystick-bills.sqlite"]
+
+
 @pytest.mark.thorough
+@pytest.mark.parametrize("cache", ["bill", "statement --principal a"])
 @pytest.mark.usefixtures("at_once")
-def test_the_amount_to_settle_adds_up_and_matches_the_windows_bill(labs):
+def test_the_amount_to_settle_adds_up_and_matches_the_windows_bill(labs, cache):
     Path("prices.csv").write_text("model,input,output\nm,1000000,1000000\n")  # 1 IOU for a token
     labs.do(
         *(f"card publish --from prices.csv --provider {x} --unit IOU --in 0 -k {x}" for x in "ac")
@@ -235,7 +256,8 @@ def test_the_amount_to_settle_adds_up_and_matches_the_windows_bill(labs):
     labs.do(f"refund {sequence_of('transfer c.iou a.iou 9 IOU')} 4 IOU")
     labs.do("netting close IOU -k house")
     sell("a", "b", 13)
-    shown = labs.do("netting show IOU -k a").out
+    shown = labs.do(f"{cache} -k a", "netting show IOU -k a").out
+    assert len([*Path().rglob("*.sqlite")]) == 1
     # The first dispute is still open, so its 7 come in and go out again.
     assert (
         "sold 60.00 IOU - bought 24.00 IOU + transfers 5.00 IOU + carried over 2.00 IOU = 43.00 IOU"
@@ -247,12 +269,126 @@ def test_the_amount_to_settle_adds_up_and_matches_the_windows_bill(labs):
     assert "sold 13.00 IOU." in labs.do(f"bill {running} -k a").out
 
 
-@pytest.mark.parametrize(("first", "second"), [("bank-48", "BANK-48"), ("BANK-48", "Bank-48")])
-def test_a_reference_retyped_in_another_case_records_nothing(labs, first, second):
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("bank-48", "BANK-48"),
+        ("BANK-48", "Bank-48"),
+        ("RF18539", "'rf18\N{NO-BREAK SPACE}5 39'"),
+        ("'Re 4'", "'\N{FULLWIDTH LATIN CAPITAL LETTER R}e\N{IDEOGRAPHIC SPACE}4'"),
+        ("\N{FULLWIDTH DIGIT FOUR}8", "\N{FULLWIDTH DIGIT FOUR}8"),
+    ],
+)
+@pytest.mark.filterwarnings("ignore:An idempotency key has an invisible character")
+def test_a_respelt_reference_records_nothing(labs, first, second):
     labs.settle("b a 61")
     labs.do(received("a", 15, "b", first))
     assert "Already recorded" in labs.do(received("a", 15, "b", second)).out
     assert labs.balances() == [46, -46, 0]
+
+
+def test_a_similar_reference_with_another_sender_or_amount_is_a_new_wire(labs):
+    labs.settle("b a 61", "c a 30")
+    labs.do(received("a", 15, "b", "ab12"))
+    labs.do(received("a", 14, "b", "'ab 12'"), received("a", 15, "c", "AB12"))
+    assert labs.balances() == [47, -32, -15]
+
+
+@pytest.mark.parametrize("reference", ["'0 0'", "'- 5'"])
+def test_a_spelling_that_is_no_key_matches_nothing(labs, reference):
+    labs.settle("b a 61")
+    labs.do("transfer a.due b.due 15 DUE", received("a", 15, "b", reference))
+    assert labs.balances() == [31, -31, 0]
+
+
+@pytest.fixture
+def large_debt(labs):
+    """b owes a 2,500, and c owes it a cent less."""
+    labs.do("netting admit IOU b.iou,c.iou 2500 IOU", "credit b.due,c.due 2500 DUE")
+    labs.do(*(f"netting join {name}.iou {name}.due 2500 IOU" for name in "bc"))
+    labs.settle("b a 2500", "c a 2499.99")
+
+
+@pytest.mark.usefixtures("large_debt")
+def test_a_point_before_three_digits_is_refused_if_thousands_fit_the_debt(labs):
+    assert "Write 2500 or 2.50." in labs.refused(received("a", "2.500", "b"))
+    assert "Write 1234 or 1.2340." in labs.refused(
+        received("a", "\N{FULLWIDTH DIGIT ONE}.234", "b")
+    )
+    labs.do(received("a", "2.500", "c"), received("a", "1.2340", "b", "ref-2"))
+    assert "Already recorded" in labs.do(received("a", "1.234", "b", "ref-2")).out
+    assert labs.balances()[1:] == [Decimal("-2498.766"), Decimal("-2497.49")]
+
+
+def test_the_debt_is_read_again_after_a_simultaneous_record(labs, monkeypatch):
+    def check_and_lose_the_race(*arguments):
+        with Client.from_profile(key="a") as other_run:
+            other_run.payments.transfer("a.due", "b.due", 30 * 10**9)
+        return check(*arguments)
+
+    labs.settle("b a 59.99")
+    check = netting_received._amount_to_record
+    monkeypatch.setattr(netting_received, "_amount_to_record", check_and_lose_the_race)
+    ran = labs.do(received("a", 30, "b"))
+    assert "Now a.due owes b.due 0.01 DUE." in ran.out
+    labs.do(re.search("`tallystick (refund .*?)`", ran.err)[1].replace("AMOUNT", "30 DUE"))
+    assert labs.unpaid("a") == ["b.due owes a.due 29.99 DUE"]
+
+
+def test_the_computed_debt_is_printed_if_it_cannot_be_read_again(labs, monkeypatch):
+    def read_once(*arguments):
+        monkeypatch.setattr(netting_received, "read_open_debts", unavailable)
+        return open_debts.read_open_debts(*arguments)
+
+    labs.settle("b a 61")
+    monkeypatch.setattr(netting_received, "read_open_debts", read_once)
+    assert "Now b.due owes a.due 37.00 DUE." in labs.do(received("a", 24, "b")).out
+
+
+def unavailable(*_):
+    raise ArchiveUnavailable("The archive is unreachable.")
+
+
+@pytest.mark.parametrize(
+    ("before", "wire", "said", "is_wired_back"),
+    [
+        ((), 62, "record what is open", True),
+        ((received("a", 61, "b"),), 5, "own overpayment needs no record", True),
+        ((received("a", 61, "b"),), 61, "If that is this wire", False),
+        ((received("a", 40, "b"),), 40, "If that is this wire", False),
+        (("transfer b.iou a.iou 9 IOU",), 70, "an advance for the open window", True),
+        (("transfer b.iou a.iou 9 IOU", "netting close IOU"), 70, "`netting settle`", False),
+        (("transfer a.iou b.iou 9 IOU", "netting close IOU"), 70, "record what is open", True),
+    ],
+)
+def test_only_money_that_is_not_owed_is_to_be_wired_back(labs, before, wire, said, is_wired_back):
+    labs.settle("b a 61")
+    for line in before:
+        labs.do(line)
+    advice = labs.refused(received("a", wire, "b", "retyped"))
+    assert (said in advice, "back" in advice) == (True, is_wired_back)
+    assert ("advance" in advice) == ("advance" in said)
+
+
+def test_nothing_is_to_be_wired_back_if_the_windows_are_unknown(labs, monkeypatch):
+    labs.settle("b a 61")
+    monkeypatch.setattr(netting_received, "memberships", unavailable)
+    advice = labs.refused(received("a", 62, "b"))
+    assert ("netting show" in advice, "back" in advice) == (True, False)
+
+
+def test_a_transfer_limits_its_wait_for_the_history(labs, monkeypatch):
+    def endless(*_, **options):
+        deadlines.append(options["deadline_s"])
+        return RecordPage((), b"more", 0)
+
+    labs.settle("b a 61")
+    deadlines, clock = [], SimpleNamespace(monotonic=partial(next, count(step=0.75)))
+    with Client.from_profile(key="b") as client:
+        monkeypatch.setattr(type(client.history), "page", endless)
+    monkeypatch.setattr(open_debts, "time", clock)
+    assert "now owes 66.00 DUE in total" in labs.do("transfer b.due a.due 5 DUE").out
+    assert deadlines == [1.25, 0.5]
 
 
 def test_an_equal_wire_under_another_reference_gets_a_warning(labs):
