@@ -28,7 +28,6 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_node import limits
 from tallystick_node.applying.applied_rows import find_block_index
 from tallystick_node.applying.cited_payments import CitedRecord, read_first_cited_block
-from tallystick_node.archive import deletion_blockers
 from tallystick_node.archive.citations import CitationFetcher
 from tallystick_node.archive.copy_checks import CopyChecks
 from tallystick_node.archive.deletion import (
@@ -36,6 +35,12 @@ from tallystick_node.archive.deletion import (
     UnsavedCitations,
     remove_other_downloads,
     tidy,
+)
+from tallystick_node.archive.deletion_decision import (
+    Progress,
+    last_usable_epoch,
+    member_blocker,
+    why_no_step,
 )
 from tallystick_node.archive.deletion_room import largest_step_bytes
 from tallystick_node.archive.install import (
@@ -482,62 +487,33 @@ class NodeArchive:
         self, note: VerifiedNote | None, members: Membership
     ) -> tuple[BaseMove | None, str]:
         """Returns the next step with its files downloaded, or None and what blocks deletion."""
-        if note is not None:
-            # A node that is behind has not applied the latest changes, which the archive proves.
-            members = max(members, note.history.newest, key=lambda each: each.number)
-            # A removed voter that never signed would otherwise block until the next epoch ends.
-            have_all_signed = members.voters <= note.signed.signers(note.history)
-            is_unanimous = have_all_signed or note.signed.is_unanimous(note.history)
-            if blocker := deletion_blockers.membership_blocker(
-                members, self._signers(), is_unanimous=is_unanimous
-            ):
-                return None, blocker
-        # A full or abandoned archive still answers reads.
-        archived, archived_until_ns = self._read_manifest()
-        is_behind = archived_until_ns < self._reads.log_time_ns - limits.ARCHIVE_LAG_NS
-        if is_behind and self._has_waited_for_archive(archived_until_ns):
-            return None, deletion_blockers.ARCHIVE_IS_BEHIND
-        if note is None:
-            return None, self._why_nothing_is_due(archived, 0)
-        move = BaseMove.plan(
-            self._store,
-            self.signer,
-            self._files,
-            signed=min(note.signed.number, self._verified()),
-            keep_days=self._keep_days(),
-            now_ns=self._environment.clock_ns(),
-        )
-        # If `is_behind` holds here, the archive lacks only recent blocks that followed an idle
-        # hour. Deletion waits for them too, but that is no fault, and so is not reported.
-        if move is None or is_behind:
-            return None, self._why_nothing_is_due(archived, note.signed.number)
+        if blocker := member_blocker(note, members, self._signers()):
+            return None, blocker
+        progress, keep_days, move = self._read_progress(note), self._keep_days(), None
+        if (signed := last_usable_epoch(progress)) is not None:
+            plan = partial(BaseMove.plan, self._store, self.signer, self._files)
+            move = plan(signed=signed, keep_days=keep_days, now_ns=progress.now_ns)
+        if note is None or move is None:
+            awaits_short_logs = keep_days > self._settings.keep_days
+            return None, why_no_step(progress, awaits_short_logs=awaits_short_logs)
         self._copy_for_move(Staged(move.log, note.members))
         return move, ""
 
-    def _has_waited_for_archive(self, archived_until_ns: int) -> bool:
-        """Returns whether the first block that the archive lacks is over an hour old.
-
-        Comparing the ends of the two logs is not enough. After an hour without blocks, one new
-        block puts even a healthy archive an hour behind, until `backup --follow` has copied it.
-        """
-        end = self._reads.next_sequence
+    def _read_progress(self, note: VerifiedNote | None) -> Progress:
+        archived, archived_until_ns = self._read_manifest()
+        log_time_ns, end = self._reads.log_time_ns, self._reads.next_sequence
         # Starting no earlier than the base keeps the search out of the epoch files.
         base_ns = self._store.base.next_timestamp_ns if self._store.base else 0
         first = self._store.sequence_of_time(max(archived_until_ns, base_ns), end)
-        due_ns = self._environment.clock_ns() - limits.ARCHIVE_LAG_NS
-        return first < end and self._time_of_block(first) < due_ns
-
-    def _why_nothing_is_due(self, archived: int, signed: int) -> str:
-        """Returns why no step of deletion is due, or "" if nothing is wrong.
-
-        `archived` is the archive's last epoch, and `signed` the last that a majority has signed.
-        """
-        if archived > signed + limits.EPOCHS_AFTER_BASE:
-            return deletion_blockers.NO_SIGNED_EPOCH
-        # `_keep_days` exceeds the setting only until the nodes have agreed on short logs.
-        if self._keep_days() > self._settings.keep_days:
-            return deletion_blockers.SHORT_LOGS_NOT_AGREED
-        return ""
+        return Progress(
+            archived=archived,
+            signed=note.signed.number if note else 0,
+            verified=self._verified(),
+            archived_until_ns=archived_until_ns,
+            log_time_ns=log_time_ns,
+            now_ns=self._environment.clock_ns(),
+            first_unarchived_ns=self._time_of_block(first) if first < end else None,
+        )
 
     def _copy_for_move(self, staged: Staged) -> None:
         """Downloads a step's files. If the disk is full, removes unneeded copies and retries."""
