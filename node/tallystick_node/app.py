@@ -93,6 +93,7 @@ from tallystick_node.storage.disk_space import UsageLevel
 from tallystick_node.storage.rules_version_guard import refuse_draft
 from tallystick_node.writing.daily_write_quota import DailyWriteQuota
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
+from tallystick_node.writing.full_disk_admission import FullDiskAdmission
 from tallystick_node.writing.membership_changes import MembershipChanger
 from tallystick_node.writing.old_corrections import OldCorrections
 from tallystick_node.writing.pipeline import Pipeline
@@ -343,8 +344,11 @@ class Node:
             connections=self.connections,
             yields_leadership=self.replica.eligibility.yield_if_clock_slow,
             clock_jump_left_ms=self._environment.clock_jump_left_ms,
-            storage_full=self._is_storage_full,
-            is_operator_key=lambda key: bool(find_active_operator(self.kernel, key)),
+            full_disk=FullDiskAdmission(
+                is_full=self._is_storage_full,
+                find_operator=partial(find_active_operator, self.kernel),
+                margin_bytes=lambda: self.store.disk_space.margin_bytes,
+            ),
             write_quota=self.write_quota,
             old_corrections=OldCorrections(
                 self.kernel, self.store, self.reads, self.prefetcher, may_lack_log

@@ -258,8 +258,14 @@ DISK_CHECK_S: Final = 0.5
 FULL_LEADER_S: Final = 60.0
 # The retry delay suggested to clients while the disk is full.
 FULL_RETRY_MS: Final = 1_000
-# The largest envelope with which an operator can change the members while the disk is full.
-MAX_NODE_CHANGE_BYTES: Final = 4 * _KIB
+# The largest envelope with which an operator can change members or keys while the disk is full.
+MAX_CURE_BYTES: Final = 4 * _KIB
+# Each operator's allowance for such envelopes is 1/CURE_MARGIN_SHARE of the margin, within bounds.
+# At least a quarter of the margin is free for them, which one operator cannot fill even through
+# every voter. The smallest allowance holds about 20 changes of a key.
+CURE_MARGIN_SHARE: Final = 256
+MIN_CURE_ALLOWANCE_BYTES: Final = 2 * MAX_CURE_BYTES
+MAX_CURE_ALLOWANCE_BYTES: Final = _MIB
 # Snapshots are written in chunks, so that hashing and writing overlap with other threads.
 CHECKPOINT_CHUNK_BYTES: Final = _MIB
 CHECKPOINT_SYNC_BYTES: Final = 16 * _MIB

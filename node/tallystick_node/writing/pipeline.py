@@ -59,10 +59,11 @@ from tallystick_node.limits import (
     UNVERIFIED_BYTES,
 )
 from tallystick_node.metrics import WritePathMetrics
+from tallystick_node.writing.full_disk_admission import FullDiskAdmission
 from tallystick_node.writing.group_commit import GroupCommit
 from tallystick_node.writing.old_corrections import OldCorrections, submit_others
 from tallystick_node.writing.pending_upgrade import PendingUpgrade
-from tallystick_node.writing.quota_enforcement import WriteQuota, find_payer, is_node_change
+from tallystick_node.writing.quota_enforcement import WriteQuota, find_payer
 from tallystick_node.writing.responder import Responder
 from tallystick_node.writing.responses import (
     NOTHING_ORDERED,
@@ -122,8 +123,7 @@ class Pipeline:
             whether the node is transferring leadership because its peers would accept the id.
         clock_jump_left_ms: Called with the time of an id. Returns how long the node will ignore a
             jump of its clock to that time, or 0.
-        storage_full: Returns whether the disk is too full for new writes.
-        is_operator_key: Returns whether a public key is an active operator's.
+        full_disk: Decides what is still ordered while the disks are full.
         write_quota: The per-principal log quota, or None for no quota.
         all_know_rules: Returns whether all nodes support a rules version.
         old_corrections: Finds corrections to refuse, if nodes may delete old log.
@@ -139,8 +139,7 @@ class Pipeline:
     connections: ConnectionTable = field(default_factory=ConnectionTable)
     yields_leadership: Callable[[int], bool] = lambda _: False
     clock_jump_left_ms: Callable[[int], int] = lambda _: 0
-    storage_full: Callable[[], bool] = lambda: False
-    is_operator_key: Callable[[bytes], bool] = lambda _: False
+    full_disk: FullDiskAdmission = field(default_factory=FullDiskAdmission)
     write_quota: WriteQuota | None = None
     all_know_rules: Callable[[int], bool] = lambda _: False
     old_corrections: OldCorrections | None = None
@@ -335,11 +334,8 @@ class Pipeline:
 
     def _is_ready(self, submission: Submission, admission: Admission, position: int) -> bool:
         """Returns whether a verified message should go into a block. If not, responds to it."""
-        submission.storage_full = (
-            bool(submission.connection)
-            and self.storage_full()
-            and not is_node_change(submission.message, self.is_operator_key)
-        )
+        is_client = bool(submission.connection)
+        submission.storage_full = is_client and self.full_disk.refuses(submission.message)
         find_payer(submission, admission, position, self.write_quota)
         ordered = admission.ok_count(position)
         if submission.connection:
@@ -376,6 +372,7 @@ class Pipeline:
             self._responder.refuse(submission, refusal)
             return False
         if submission.connection:
+            self.full_disk.charge(submission.message)
             # Clients only: otherwise each tick's own expiry would require another tick.
             self._latest_valid_until_ns = max(
                 self._latest_valid_until_ns, admission.max_valid_until_ns(position)
@@ -563,6 +560,7 @@ class Pipeline:
 
         `term` is the applied entry's term. `applied` is None for an entry without a block.
         """
+        self.full_disk.renew_if_not_full()
         if self._upgrade.group:
             self._loop.call_soon(self._propose_blocks)
         proposed = self._proposed.pop(index, None)

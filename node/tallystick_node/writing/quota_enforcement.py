@@ -1,22 +1,17 @@
 """Attributes a message to a principal and enforces disk and log quotas."""
 
 import math
-from collections.abc import Callable
 from typing import Final, Protocol
 
 from tallystick_core import Admission
 
 from tallystick_ledger.encoding.envelope import HEADER
-from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
-from tallystick_ledger.records import Kind
-from tallystick_node.limits import FULL_RETRY_MS, MAX_NODE_CHANGE_BYTES
+from tallystick_node.limits import FULL_RETRY_MS
 from tallystick_node.writing.submission import NOBODY, Submission
 
 _MAX_WAIT_MS: Final = 2**32 - 1
 _CODE_BYTES: Final = 2
 _SIGNER: Final = HEADER.slice_of("signer")
-_RECORD_COUNT: Final = HEADER.slice_of("record_count")
-_NODE_KIND: Final = Kind.NODE.to_bytes(2, "little")
 
 
 class WriteQuota(Protocol):
@@ -28,22 +23,6 @@ class WriteQuota(Protocol):
 
         `key`, if given, is the key that signed all of the data.
         """
-
-
-def is_node_change(message: bytes, is_operator_key: Callable[[bytes], bool]) -> bool:
-    """Returns whether a message is one small envelope in which an operator changes the members.
-
-    A full disk lets it through, because a member that never returns keeps the disk full.
-    """
-    if not ENVELOPE_PREFIX_BYTES < len(message) <= MAX_NODE_CHANGE_BYTES:
-        return False
-    starts = range(ENVELOPE_PREFIX_BYTES, len(message), RECORD_BYTES)
-    return (
-        # The first header's count covers the whole message only if there is no second envelope.
-        int.from_bytes(message[_RECORD_COUNT], "little") == len(starts)
-        and any(message.startswith(_NODE_KIND, at) for at in starts)
-        and is_operator_key(message[_SIGNER])
-    )
 
 
 def find_payer(

@@ -6,6 +6,7 @@ import random
 import struct
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -18,10 +19,12 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs, new_envelope_id
 from tallystick_ledger.records import CorrectionReason, Refund, Transfer
+from tallystick_node.applying.operator_keys import find_active_operator
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import NotLeaderError, ProposalRefusedError
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.daily_write_quota import DailyWriteQuota
+from tallystick_node.writing.full_disk_admission import FullDiskAdmission
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.responses import OUTCOME, OriginalResult
 from tallystick_node.writing.verify import Verifier
@@ -107,7 +110,10 @@ class Rig:
             clock_ns=lambda: self.now_ns,
             leader_hint=lambda: HINT,
             yields_leadership=lambda id_time_ns: id_time_ns < self.others_take_until_ns,
-            storage_full=lambda: self.storage_full,
+            full_disk=FullDiskAdmission(
+                is_full=lambda: self.storage_full,
+                find_operator=partial(find_active_operator, world.kernel),
+            ),
             write_quota=self.budget,
         )
         # A stall must not look like distance, at which several blocks are proposed at once.

@@ -27,13 +27,12 @@ from tallystick.results import Receipt, outcome_of
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import RandomTransfers
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.envelope import Envelope, seal
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import TimestampNs
-from tallystick_ledger.limits import MAX_CITED_RECORDS, RECORD_BYTES
+from tallystick_ledger.limits import MAX_CITED_RECORDS
 from tallystick_ledger.records import (
     Key,
     KeyOperation,
-    Kind,
     Scope,
 )
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
@@ -46,7 +45,6 @@ from tallystick_node.limits import (
     MAX_STRIKES,
 )
 from tallystick_node.writing import group_commit as company_module
-from tallystick_node.writing.quota_enforcement import is_node_change
 from tallystick_node.writing.responses import OUTCOME
 
 __all__ = ["rig"]  # fixtures
@@ -402,28 +400,6 @@ async def test_a_full_disk_refuses_clients_and_not_the_node_itself(rig: Rig) -> 
     await rig.proposed(1)
     rig.commit(1)
     assert codes(await own) == [Code.OK]
-
-
-@pytest.mark.parametrize(
-    ("is_operator", "kind", "count", "envelopes", "is_refused"),
-    [
-        (True, Kind.NODE, 1, 1, False),
-        (False, Kind.NODE, 1, 1, True),
-        (True, Kind.PRINCIPAL, 1, 1, True),
-        (True, Kind.NODE, 40, 1, True),
-        (True, Kind.NODE, 1, 2, True),
-    ],
-)
-def test_a_full_disk_lets_only_an_operators_change_of_members_through(
-    is_operator, kind, count, envelopes, is_refused
-):
-    key = SigningKey(bytes(32))
-    records = kind.to_bytes(2, "little").ljust(RECORD_BYTES, b"\0") * count
-    envelope = seal(
-        key, ledger_id=bytes(32), envelope_id=bytes(16), valid_until_ns=1, records=records
-    )
-    passes = is_node_change(envelope * envelopes, lambda x: is_operator and x == key.public_key)
-    assert passes != is_refused
 
 
 async def test_duplicate_gets_original_outcome_on_full_disk(rig: Rig) -> None:
