@@ -92,6 +92,9 @@ class SimArchive:
             raise FileNotFoundError(name)
         return content[offset : offset + size]
 
+    def evict(self, name: str) -> None:
+        pass
+
     def put_file(self, name: str, file: IO[bytes]) -> None:
         if name not in self.written:
             self.written[name] = file.read()

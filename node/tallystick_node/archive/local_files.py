@@ -5,7 +5,7 @@ archive instead, until the copy has been replaced.
 """
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
@@ -24,7 +24,6 @@ from tallystick_node.limits import (
     READ_CHUNK_BYTES,
 )
 from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError
-from tallystick_node.portability import evict_from_page_cache
 from tallystick_node.storage.disk_space import missing_bytes, total_bytes
 
 _T = TypeVar("_T")
@@ -80,7 +79,8 @@ class EpochFiles:
     def read_remote(self, path: str, offset: int, size: int) -> bytes:
         with self.archive() as storage, suppress(FileNotFoundError):
             return storage.read_range(path, offset, size)
-        raise self._damage_error(DamagedFileError(path, "missing"))
+        missing = DamagedFileError(path, "missing")
+        raise self._damage_error(missing) from missing
 
     def _read_with_retries(self, path: str, offset: int, size: int) -> bytes:
         """Like `read_remote`, but retries, so that one failed request does not end a long copy."""
@@ -138,6 +138,8 @@ class EpochFiles:
 
     def read_back(self, path: str, name: bytes, rest: Rest) -> None:
         """Verifies every byte of the archive's file, or raises `ArchiveUnavailableError`."""
+        with self.archive() as storage:
+            storage.evict(path)
         try:
             for _ in TableFile(self._read_with_retries, path, name).scrub():
                 rest()
@@ -166,10 +168,7 @@ class EpochFiles:
         unfinished.unlink(missing_ok=True)  # an interrupted copy must not count as used space
         try:
             size = TableFile(self._read_with_retries, path, name).size_bytes
-            if missing := missing_bytes(self._directory, size):
-                raise NoRoomError(
-                    f"the disk has no room for a copy of {path}: it lacks {missing:,} bytes"
-                )
+            self._require_room(path, size)
             with open(unfinished, "wb", opener=owner_only_opener) as file:
                 for at in range(0, size, READ_CHUNK_BYTES):
                     file.write(self._read_with_retries(path, at, min(READ_CHUNK_BYTES, size - at)))
@@ -183,6 +182,23 @@ class EpochFiles:
         for each in (unfinished.parent, self._directory):
             sync_directory(each)
         self.damaged.discard(path)
+
+    def require_room(self, wanted: Sequence[tuple[str, bytes]]) -> None:
+        """Raises `NoRoomError` unless all these files fit that the node lacks. Each has a name."""
+        lacking = [(path, name) for path, name in wanted if not self.has(path)]
+        try:
+            sizes = [TableFile(self._read_with_retries, *each).size_bytes for each in lacking]
+        except DamagedFileError as error:
+            raise ArchiveUnavailableError(f"the archive's {error}") from error
+        if lacking:
+            more = " and the step's other files" if len(lacking) > 1 else ""
+            self._require_room(lacking[0][0] + more, sum(sizes))
+
+    def _require_room(self, what: str, size_bytes: int) -> None:
+        if missing := missing_bytes(self._directory, size_bytes):
+            raise NoRoomError(
+                f"the disk has no room for a copy of {what}: it lacks {missing:,} bytes"
+            )
 
     def paths(self) -> list[str]:
         """Returns the paths of all copies of epochs and snapshots, oldest first."""
@@ -207,7 +223,6 @@ class EpochFiles:
         return self._always_waits or may_wait()
 
     def _verify(self, path: str, name: bytes, rest: Rest) -> None:
-        with suppress(OSError), self._local.open(path) as file:  # the cache would hide a bad disk
-            evict_from_page_cache(file.fileno())
+        self._local.evict(path)
         for _ in TableFile(self._local.read_range, path, name).scrub():
             rest()

@@ -341,6 +341,7 @@ class Backup:
         with self.reading():
             try:
                 for path, name in self.epochs.paths(number):
+                    self.storage.evict(path)
                     file = TableFile(self.storage.read_range, path, name)
                     yield from file.scrub(skipped_count)
                     skipped_count = max(0, skipped_count - file.chunk_count)

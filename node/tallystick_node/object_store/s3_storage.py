@@ -26,7 +26,12 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from http import HTTPStatus
 from typing import IO, Any, Final
 
-from tallystick_node.object_store.storage import CONTENTS_FILE, IN_USE, StorageError
+from tallystick_node.object_store.storage import (
+    CONTENTS_FILE,
+    IN_USE,
+    NoConditionalWritesError,
+    StorageError,
+)
 from tallystick_node.peers.identity import GENESIS_FILE
 from tallystick_proto.transport.s3 import S3Client, S3Error
 
@@ -36,10 +41,6 @@ _RANGE_BYTES: Final = 1024 * 1024
 # Room for a manifest that lists 10 TB of log.
 _MAX_SMALL_FILE_BYTES: Final = 64 * 1024 * 1024
 _WRONG_ETAG: Final = f'"{"0" * 32}"'
-_NO_CONDITIONS: Final = (
-    "the S3 server {} conditional writes, so overlapping runs could damage the backup: back up to "
-    "a directory, and copy that to the bucket"
-)
 
 
 class _ConflictError(StorageError):
@@ -79,6 +80,19 @@ class Bucket:
     def lock(self) -> AbstractContextManager[None]:
         return nullcontext()
 
+    def require_conditional_writes(self) -> None:
+        """Tries writes that must fail, because some servers ignore conditions without an error."""
+        if self._has_conditions:
+            return
+        genesis = self.read(GENESIS_FILE)  # it never changes, so rewriting it is harmless
+        if genesis is None:
+            raise StorageError(f"{GENESIS_FILE} is missing from {self}")
+        for etag in (None, _WRONG_ETAG):
+            with suppress(_ConflictError):
+                self._upload(GENESIS_FILE, genesis, etag)
+                raise NoConditionalWritesError("ignores")
+        self._has_conditions = True
+
     def names(self) -> Iterator[str]:
         with _translate_errors():
             yield from (name for name, _ in self._client.sizes())
@@ -101,7 +115,7 @@ class Bucket:
 
     def write(self, name: str, content: bytes) -> None:
         if name != GENESIS_FILE:
-            self._require_conditions()
+            self.require_conditional_writes()
         if name not in self._etags:
             self.read(name)
         self._cache_etag(name, self._put(name, content, self._etags[name]), content)
@@ -141,6 +155,9 @@ class Bucket:
         with _translate_errors():
             return self._client.get_range(name, offset, size)
 
+    def evict(self, name: str) -> None:
+        """Does nothing, because every read goes to the server."""
+
     def size(self, name: str) -> int:
         with _translate_errors():
             return self._client.size(name)
@@ -166,10 +183,10 @@ class Bucket:
         if stored_etag != etag:
             raise StorageError(IN_USE)
         if not self._quotes_etags:
-            raise StorageError(_NO_CONDITIONS.format("rejects valid"))
+            raise NoConditionalWritesError("rejects valid")
         # The condition was true. Some Ceph servers match only ETags without quotes.
         self._quotes_etags = self._has_conditions = False
-        self._require_conditions()
+        self.require_conditional_writes()
         return self._put(name, body, etag)
 
     def _upload(self, name: str, body: bytes, etag: str | None) -> str:
@@ -181,21 +198,8 @@ class Bucket:
                 return self._client.put_if(name, body, etag)
             except S3Error as error:
                 if error.status == HTTPStatus.NOT_IMPLEMENTED:
-                    raise StorageError(_NO_CONDITIONS.format("does not support")) from None
+                    raise NoConditionalWritesError("does not support") from None
                 raise
-
-    def _require_conditions(self) -> None:
-        """Raises `StorageError` if the server ignores conditions, as some do without an error."""
-        if self._has_conditions:
-            return
-        genesis = self.read(GENESIS_FILE)  # it never changes, so rewriting it is harmless
-        if genesis is None:
-            raise StorageError(f"{GENESIS_FILE} is missing from {self}")
-        for etag in (None, _WRONG_ETAG):
-            with suppress(_ConflictError):
-                self._upload(GENESIS_FILE, genesis, etag)
-                raise StorageError(_NO_CONDITIONS.format("ignores"))
-        self._has_conditions = True
 
 
 class _ObjectReader(io.RawIOBase):

@@ -25,6 +25,17 @@ class StorageError(NodeError):
     """A backup's storage is unreachable or in use. This does not mean that it is damaged."""
 
 
+class NoConditionalWritesError(StorageError):
+    """A bucket's server cannot keep concurrent writers apart. `flaw` says what it does instead."""
+
+    def __init__(self, how: str) -> None:
+        self.flaw = f"the S3 server {how} conditional writes"
+        super().__init__(
+            f"{self.flaw}, so overlapping runs could damage the backup: back up to a directory, "
+            "and copy that to the bucket"
+        )
+
+
 class InvalidLocationError(StorageError):
     """A location is neither a directory nor an S3 URL."""
 
@@ -44,6 +55,9 @@ class Storage(Protocol):
 
     def lock(self) -> AbstractContextManager[None]:
         """Keeps concurrent writers from damaging the backup. Read the manifest again inside."""
+
+    def require_conditional_writes(self) -> None:
+        """Raises `NoConditionalWritesError` if `write` would. It changes no file's content."""
 
     def names(self) -> Iterator[str]:
         """Yields the names of all files."""
@@ -71,6 +85,9 @@ class Storage(Protocol):
 
     def read_range(self, name: str, offset: int, size: int) -> bytes:
         """Reads part of a file, or less at its end. Raises `FileNotFoundError` if it is missing."""
+
+    def evict(self, name: str) -> None:
+        """Drops a file from the page cache, which would hide a bad disk. It may be missing."""
 
     def put_file(self, name: str, file: IO[bytes]) -> None:
         """Stores a file of any size that is named after its content, atomically and durably."""
@@ -100,6 +117,9 @@ class DirectoryStorage:
             yield
         finally:
             os.close(descriptor)
+
+    def require_conditional_writes(self) -> None:
+        """Does nothing, because a directory has `lock` instead."""
 
     def names(self) -> Iterator[str]:
         files = (each for each in self.path.rglob("*") if not each.is_dir())
@@ -170,3 +190,7 @@ class DirectoryStorage:
         with self.open(name) as file:
             file.seek(offset)
             return file.read(size)
+
+    def evict(self, name: str) -> None:
+        with suppress(OSError), self.open(name) as file:  # the next read reports the error
+            evict_from_page_cache(file.fileno())

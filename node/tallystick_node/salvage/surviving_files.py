@@ -70,6 +70,9 @@ class SurvivingFiles(DirectoryStorage):
     def read_range(self, name: str, offset: int, size: int) -> bytes:
         return self._source(name).read_range(name, offset, size)
 
+    def evict(self, name: str) -> None:
+        self._source(name).evict(name)
+
     def write(self, name: str, content: bytes) -> None:
         self._scratch.write(name, content)
         self._take(name, self._scratch)
@@ -87,6 +90,7 @@ class SurvivingFiles(DirectoryStorage):
         if path not in self._is_intact:
             self._is_intact[path] = False
             for source in (self.original, *self.copies):
+                source.evict(path)
                 try:
                     sum(TableFile(source.read_range, path, name).scrub())
                 except DamagedFileError as error:

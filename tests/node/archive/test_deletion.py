@@ -4,6 +4,7 @@ import shutil
 from contextlib import nullcontext
 from dataclasses import replace
 from itertools import count
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -21,7 +22,7 @@ from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.applying.replay import rebuild_state
-from tallystick_node.archive import deletion_room
+from tallystick_node.archive import deletion_room, local_files
 from tallystick_node.archive.deletion import (
     BaseMove,
     UnsavedCitations,
@@ -33,11 +34,14 @@ from tallystick_node.archive.install import Staged, install, may_join
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog, attach
 from tallystick_node.archive.signing import EpochMismatchError, EpochSigner
+from tallystick_node.backups.files import Backup
 from tallystick_node.backups.restore import write_restored_log
 from tallystick_node.epochs.boundaries import Summary
 from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.lost_history import LostHistory
 from tallystick_node.epochs.notes import RESTORED_RUNS
 from tallystick_node.epochs.signed_chain import SignedChain
+from tallystick_node.epochs.table_file import DamagedFileError
 from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import HardState, LogEntry, Store
@@ -239,13 +243,44 @@ def test_a_failed_request_does_not_restart_a_file(node, archive, failures, succe
             raise OSError("connection reset")
         return read(*request)
 
-    node.storage = SimpleNamespace(read_range=flaky)
+    node.storage = SimpleNamespace(read_range=flaky, evict=ignore)
     file = Epochs(read, archive.summaries).path(2)
     for work in node.files.read_back, node.files.download:
         with nullcontext() if succeeds else pytest.raises(ArchiveUnavailableError):
             work(*file, ignore)
         attempts = count(1)
     assert node.files.has(file[0]) == succeeds
+
+
+@pytest.mark.parametrize("reader", ["read_back", "scrub"])
+def test_damage_on_the_disk_is_found_despite_the_page_cache(node, archive, monkeypatch, reader):
+    def evict(descriptor):
+        """Shows what the disk has, which has lost the end of each file."""
+        file = Path(f"/proc/self/fd/{descriptor}").resolve()
+        file.write_bytes(file.read_bytes()[:-64] + bytes(64))
+
+    epochs = Epochs(node.storage.read_range, archive.summaries)
+    backup = SimpleNamespace(
+        storage=node.storage, epochs=epochs, reading=nullcontext, lost=LostHistory()
+    )
+    readers = {
+        "read_back": lambda: node.files.read_back(*epochs.path(2), ignore),
+        "scrub": lambda: sum(Backup.scrub(backup, 2)),
+    }
+    readers[reader]()
+    monkeypatch.setattr("tallystick_node.object_store.storage.evict_from_page_cache", evict)
+    with pytest.raises((ArchiveUnavailableError, DamagedFileError), match="corrupt"):
+        readers[reader]()
+
+
+def test_a_step_that_does_not_fit_names_all_that_it_lacks(node, archive, monkeypatch):
+    first, *others = wanted = [*map(Epochs(node.files.read, archive.summaries).path, (1, 2, 3))]
+    node.files.download(*first, ignore)
+    lacking = sum(len(node.storage.read(path)) for path, _ in others)
+    node.files.require_room(wanted)
+    monkeypatch.setattr(local_files, "missing_bytes", lambda _, size: size - 100)
+    with pytest.raises(local_files.NoRoomError, match=f"it lacks {lacking - 100:,} bytes"):
+        node.files.require_room(wanted)
 
 
 def test_the_room_for_deletion_covers_each_step_before_the_archive_has_it(node, archive):
