@@ -89,7 +89,6 @@ from tallystick_node.reading.watch_dispatcher import WatchDispatcher
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.disk_monitor import DiskMonitor
-from tallystick_node.storage.disk_space import UsageLevel
 from tallystick_node.storage.rules_version_guard import refuse_draft
 from tallystick_node.writing.daily_write_quota import DailyWriteQuota
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
@@ -417,7 +416,7 @@ class Node:
         )
         self.audit_log = AuditLog(
             self.config.directory / TRAIL_FILE,
-            lambda: self.store.disk_space.fill < UsageLevel.OUT,
+            self.store.disk_space.has_room_for_audit_log,
             self._environment,
         )
 

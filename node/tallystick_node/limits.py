@@ -323,6 +323,8 @@ ARCHIVE_PIECE_S: Final = 0.001
 PROGRESS_INTERVAL_S: Final = 10.0
 # A node deletes nothing while the archive's log ends earlier than this before its own.
 ARCHIVE_LAG_NS: Final = 3_600 * 10**9
+# After an outage, the writer needs a few rounds to collect the signatures on the next epoch.
+SIGNING_S: Final = 60.0
 # The base stays this many signed epochs behind.
 EPOCHS_AFTER_BASE: Final = 2
 # A step of deletion reads its epochs back first, so an error loses the work for this many.
@@ -597,6 +599,8 @@ MAX_TRAIL_BYTES: Final = 256 * _MIB
 TRAIL_SHARE_DROPPED: Final = 16
 # Minimum interval between syncs, which delay the Raft log's. A crash loses this much.
 TRAIL_INTERVAL_S: Final = 1.0
+# What a usual write adds to the file, a page. Larger writes fit into the margin's last quarter.
+TRAIL_WRITE_BYTES: Final = 4 * _KIB
 # Entries waiting to be written. Above this, calls with AUDIT keys must use another node.
 MAX_UNWRITTEN_READS: Final = 10_000
 # Limits per audit log entry: ids, and characters of the request's description.

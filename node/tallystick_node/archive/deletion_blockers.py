@@ -8,15 +8,36 @@ from typing import Final
 
 from tallystick_ledger.governance.membership import Membership
 
-ARCHIVE_IS_BEHIND: Final = (
-    "the archive is more than an hour behind. Check that `tallystick backup --follow` is running"
+_CHECK_WRITER: Final = (
+    "Check that `tallystick backup --follow` is running. If its key has expired or is revoked or "
+    "lost, run `tallystick key add NAME --scope audit`, and start it with `-k NAME`"
+)
+ARCHIVE_IS_BEHIND: Final = f"the archive is more than an hour behind. {_CHECK_WRITER}"
+ARCHIVE_LACKS_BLOCKS: Final = f"the archive lacks the latest blocks. {_CHECK_WRITER}"
+EPOCH_IS_MISSING: Final = (
+    "the archive lacks an epoch that has ended. Check that `tallystick backup --follow` is "
+    "running, and read its output. It needs free space in its TMPDIR, and time after an outage"
 )
 NO_SIGNED_EPOCH: Final = (
     "no majority has signed the latest epochs. Check that a majority of the voters has an "
-    "[archive] section, and can read the archive"
+    "[archive] section and can read the archive, and that `tallystick backup --follow` is running"
+)
+CATCHING_UP: Final = "the nodes are still verifying and signing the archive's epochs. Wait for that"
+STEP_IS_RUNNING: Final = "the steps of deletion have not freed enough space yet. Wait for them"
+BLOCKS_IN_FLIGHT: Final = (
+    "the node is still writing blocks that may cite the oldest epochs. Wait for that"
+)
+NO_ROOM_FOR_STEP: Final = (
+    "But first enlarge the disk, or remove other programs' files: a step of deletion no longer "
+    "fits, so the node also refuses the reads of `tallystick backup`"
+)
+NO_ROOM_FOR_BLOCKS: Final = (
+    "As a follower, the node also stores no new blocks. If a change of keys or members times out, "
+    "first enlarge the disk, or remove other programs' files"
 )
 SHORT_LOGS_NOT_AGREED: Final = (
-    "97 days stay until all members run 0.10.0 or later, and have been reachable together"
+    "97 days stay until all members run 0.10.0 or later, and have been reachable together. Upgrade "
+    "and start each member, or remove it with `tallystick node remove`"
 )
 
 

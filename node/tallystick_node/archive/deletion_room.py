@@ -5,11 +5,13 @@ log. A node keeps that much space free from payments, or it could never delete a
 had filled.
 
 The estimate must be available while the archive is not, so it uses only the node's own log. It
-counts that log uncompressed, which is about twice the size of the epoch files.
+counts that log uncompressed, which is about twice the size of the epoch files. The
+node's copies show the real ratio, which gives the probable size of a step, and the log's growth.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, islice, pairwise
+from statistics import median_high
 from typing import Final
 
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
@@ -20,6 +22,7 @@ from tallystick_node.storage import Store
 
 # A file's header and table, and the rest of its last block on disk.
 _FILE_OVERHEAD_BYTES: Final = 4_096
+_DAYS_OF_GROWTH: Final = 7
 
 
 def largest_step_bytes(
@@ -49,6 +52,38 @@ def largest_step_bytes(
     bound = until_snapshot_bytes + _largest_epoch_bytes(store, ends[-1], end)
     steps.append(min(step_bytes + _log_bytes(ends[-1], end), bound) + _FILE_OVERHEAD_BYTES)
     return max(steps) + snapshot_bytes + _FILE_OVERHEAD_BYTES
+
+
+def stored_share(kept: Sequence[Summary], snapshot_bytes: int, copies_bytes: int) -> float:
+    """Returns the size of epoch files relative to their uncompressed log, or 1 without copies.
+
+    Args:
+        kept: The log's totals before the first copy, and at the end of each copy.
+        snapshot_bytes: The uncompressed size of a snapshot.
+        copies_bytes: The size of these copies on disk, with the last one's snapshot.
+    """
+    if not (kept and copies_bytes):
+        return 1.0
+    log_bytes = _log_bytes(kept[0], kept[-1]) + snapshot_bytes
+    return copies_bytes / max(copies_bytes, log_bytes)
+
+
+def daily_log_bytes(verified: Sequence[Summary], end: Summary, now_ns: int) -> int:
+    """Estimates how much uncompressed log a day adds.
+
+    That is the median of the last days with records, or the log's last day if it has more. While
+    log time is ahead of the clock, that last day collects the log of many, and does not count.
+    """
+    ends = [Summary(), *verified, end]
+    by_day = groupby(
+        pairwise(reversed(ends)), key=lambda pair: (pair[0].next_timestamp_ns - 1) // DAY_NS
+    )
+    sizes = (sum(_log_bytes(start, stop) for stop, start in epochs) for _, epochs in by_day)
+    last_day, *earlier = islice(sizes, _DAYS_OF_GROWTH + 1)
+    if not earlier:
+        return last_day
+    is_ahead = end.next_timestamp_ns > now_ns + limits.ARCHIVE_LAG_NS
+    return max(median_high(earlier), 0 if is_ahead else last_day)
 
 
 def _log_bytes(start: Summary, end: Summary) -> int:

@@ -28,6 +28,7 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_node import limits
 from tallystick_node.applying.applied_rows import find_block_index
 from tallystick_node.applying.cited_payments import CitedRecord, read_first_cited_block
+from tallystick_node.archive import deletion_blockers, deletion_room
 from tallystick_node.archive.citations import CitationFetcher
 from tallystick_node.archive.copy_checks import CopyChecks
 from tallystick_node.archive.deletion import (
@@ -38,11 +39,14 @@ from tallystick_node.archive.deletion import (
 )
 from tallystick_node.archive.deletion_decision import (
     Progress,
+    Reason,
+    Retention,
+    first_fault,
     last_usable_epoch,
     member_blocker,
+    reason_of_failure,
     why_no_step,
 )
-from tallystick_node.archive.deletion_room import largest_step_bytes
 from tallystick_node.archive.install import (
     Staged,
     VerifiedNote,
@@ -116,12 +120,15 @@ class NodeArchive:
         self._signed = self._signed_tree_size = self._seen_index = 0
         self._unsaved_citations = UnsavedCitations()
         self._step_bytes = 0  # the estimated size of the largest step of deletion
-        self._not_deleting = ""  # the reason, as of the last round
-        self._last_failure = ""  # in this round
+        self._stored_share = 1.0  # the size of the local copies, relative to their log
+        self._reason = Reason(if_full=deletion_blockers.CATCHING_UP)  # as of the last round or step
+        self._logged_reason = ""
+        self._failure: Reason | None = None  # the first in this round
         self._copies: CopyChecks | None = None
         self._lag_records: Callable[[], int] = lambda: 0
         self._unsigned = (0, 0)  # the first record after the signed epoch, and its time
         self._worked_from_s = self._reported_s = environment.monotonic_s()
+        self._last_signing = (0, environment.monotonic_s())  # see `Progress.unsigned_s`
         self._loaded_until_s = 0.0
 
     async def open(self, store: Store) -> None:
@@ -156,6 +163,11 @@ class NodeArchive:
             not_deleting=self._not_deleting,
             deletion_bytes=self._store.disk_space.deletion_bytes,
         )
+
+    @property
+    def _not_deleting(self) -> str:
+        disk = self._store.disk_space
+        return self._reason.text(disk.fill, step_fits=disk.has_room_for_audit_log())
 
     def connect(self, replica: Replica, reads: Reads, prefetcher: Prefetcher) -> None:
         """Attaches the running node's components. Call it after `open` and before `run`.
@@ -221,7 +233,7 @@ class NodeArchive:
         A part that fails raises an alarm, and the next part still runs.
         """
         self._replica.short_logs.advance()  # a single node gets no probe responses
-        self._last_failure = blocker = ""
+        self._failure = reason = None
         is_healthy = False
         with self._reporting():  # a node that is far behind needs the snapshot in any case
             await self._sign_new_epochs()
@@ -231,8 +243,8 @@ class NodeArchive:
         if self.staged is not None:
             return
         with self._reporting():
-            blocker = await self._delete(history, members, is_healthy=is_healthy)
-        self._say_why_not_deleting(blocker or self._last_failure)
+            reason = await self._delete(history, members, is_healthy=is_healthy)
+        self._say_why_not_deleting(first_fault(reason, self._failure))
 
     async def _sign_new_epochs(self) -> None:
         if self._prefetcher.is_needed:
@@ -241,22 +253,23 @@ class NodeArchive:
 
     async def _delete(
         self, history: Callable[[], History], members: Callable[[], Membership], *, is_healthy: bool
-    ) -> str:
-        """Takes all steps of deletion that are due. Returns what blocks the next one, or "".
+    ) -> Reason | None:
+        """Takes all steps of deletion that are due, and returns why it takes no further step.
 
         `is_healthy` is whether this round's signing succeeded. If not, only the archive's note is
-        read, and the result is "" because the caller reports that failure as the reason. Reading
+        read, and the result is None because the caller reports that failure as the reason. Reading
         the note tells `_stage_if_needed` and the metrics how far the archive is signed.
         """
         while True:
             note = await self._run(partial(self._read_note, history()))
             if not is_healthy:
-                return ""  # the failure is the reason
-            move, blocker = await self._run(partial(self._prepare_move, note, members()))
-            if move is None:
-                return blocker
-            if not await self._finish_move(move):
-                return "the node is still writing blocks that may cite the oldest epochs"
+                return None
+            step = await self._run(partial(self._prepare_move, note, members()))
+            if isinstance(step, Reason):
+                return step
+            if not await self._finish_move(step):
+                return Reason(deletion_blockers.BLOCKS_IN_FLIGHT)
+            self._say_why_not_deleting(Reason(if_full=deletion_blockers.STEP_IS_RUNNING))
             await self._sign_new_epochs()
 
     async def _finish_move(self, move: BaseMove) -> bool:
@@ -277,13 +290,14 @@ class NodeArchive:
         await self._run(self._look_after_copies)
         return True
 
-    def _say_why_not_deleting(self, reason: str) -> None:
-        """Keeps the reason for `report`, and logs it when it changes. "" means nothing blocks."""
-        if reason and reason != self._not_deleting:
-            _log.warning("old log is not being deleted", why=reason)
-        elif self._not_deleting and not reason:
+    def _say_why_not_deleting(self, reason: Reason) -> None:
+        """Keeps the reason for `report`, and logs it when it changes."""
+        self._reason = reason
+        if (text := self._not_deleting) and text != self._logged_reason:
+            _log.warning("old log is not being deleted", why=text)
+        elif self._logged_reason and not text:
             _log.info("old log is deleted again")
-        self._not_deleting = reason
+        self._logged_reason = text
 
     async def _stage_if_needed(self, known: History) -> None:
         """Stages a snapshot if the leader lacks this node's next entry, or the node is far behind.
@@ -412,14 +426,25 @@ class NodeArchive:
         That is the size of the largest step, which it saves in `_step_bytes`, plus a share for
         excerpts, less what has been downloaded already.
         """
-        store, reads, signer = self._store, self._reads, self.signer
-        end = Summary(reads.next_sequence, reads.log_time_ns, store.tree_leaf_count())
-        snapshot_bytes = max(signer.snapshot_bytes, store.snapshot_bytes)
-        self._step_bytes = largest_step_bytes(store, [*signer.summaries], end, snapshot_bytes)
+        store, base, summaries = self._store, self._store.base, [*self.signer.summaries]
+        snapshot_bytes = max(self.signer.snapshot_bytes, store.snapshot_bytes)
+        self._step_bytes = deletion_room.largest_step_bytes(
+            store, summaries, self._log_end(), snapshot_bytes
+        )
+        if base is not None and self._copies is not None and self._copies.log.base == base:
+            kept = [Summary(), *summaries][base.first_local - 1 : base.number + 1]
+            copies_bytes = self._copies.size_bytes
+            self._stored_share = deletion_room.stored_share(kept, snapshot_bytes, copies_bytes)
         # The copies of epochs after the base are downloads for the next step.
-        copied_bytes = self._files.size_bytes((store.base.number if store.base else 0) + 1)
-        needed_bytes = int(self._step_bytes * (1 + limits.STEP_EXCERPT_SHARE))
-        store.disk_space.set_aside_for_deletion(needed_bytes - copied_bytes)
+        copied_bytes = self._files.size_bytes((base.number if base else 0) + 1)
+        store.disk_space.set_aside_for_deletion(
+            int(self._step_bytes * (1 + limits.STEP_EXCERPT_SHARE)) - copied_bytes,
+            int(self._step_bytes * self._stored_share) - copied_bytes,
+        )
+
+    def _log_end(self) -> Summary:
+        reads = self._reads
+        return Summary(reads.next_sequence, reads.log_time_ns, self._store.tree_leaf_count())
 
     def _read_note(self, known: History) -> VerifiedNote | None:
         """Returns the archive's note, if any, after checking it against this node's epochs.
@@ -483,21 +508,23 @@ class NodeArchive:
         if not staged.is_in_log(self._store):  # the leader may have sent those entries meanwhile
             self.staged = staged
 
-    def _prepare_move(
-        self, note: VerifiedNote | None, members: Membership
-    ) -> tuple[BaseMove | None, str]:
-        """Returns the next step with its files downloaded, or None and what blocks deletion."""
+    def _prepare_move(self, note: VerifiedNote | None, members: Membership) -> BaseMove | Reason:
+        """Returns the next step with its files downloaded, or why there is none."""
         if blocker := member_blocker(note, members, self._signers()):
-            return None, blocker
+            return Reason(blocker)
         progress, keep_days, move = self._read_progress(note), self._keep_days(), None
         if (signed := last_usable_epoch(progress)) is not None:
             plan = partial(BaseMove.plan, self._store, self.signer, self._files)
             move = plan(signed=signed, keep_days=keep_days, now_ns=progress.now_ns)
         if note is None or move is None:
-            awaits_short_logs = keep_days > self._settings.keep_days
-            return None, why_no_step(progress, awaits_short_logs=awaits_short_logs)
+            summaries, end = self.signer.summaries, self._log_end()
+            log_bytes = deletion_room.daily_log_bytes(summaries, end, progress.now_ns)
+            daily_bytes = int(log_bytes * self._stored_share)
+            return why_no_step(
+                progress, Retention(self._settings.keep_days, keep_days, daily_bytes)
+            )
         self._copy_for_move(Staged(move.log, note.members))
-        return move, ""
+        return move
 
     def _read_progress(self, note: VerifiedNote | None) -> Progress:
         archived, archived_until_ns = self._read_manifest()
@@ -505,14 +532,20 @@ class NodeArchive:
         # Starting no earlier than the base keeps the search out of the epoch files.
         base_ns = self._store.base.next_timestamp_ns if self._store.base else 0
         first = self._store.sequence_of_time(max(archived_until_ns, base_ns), end)
+        signed, now_s = note.signed.number if note else 0, self._environment.monotonic_s()
+        if signed != self._last_signing[0] or signed >= archived:
+            self._last_signing = signed, now_s
+        after_missing = self.signer.end_of_epoch_after(archived)
         return Progress(
             archived=archived,
-            signed=note.signed.number if note else 0,
+            signed=signed,
             verified=self._verified(),
             archived_until_ns=archived_until_ns,
             log_time_ns=log_time_ns,
             now_ns=self._environment.clock_ns(),
             first_unarchived_ns=self._time_of_block(first) if first < end else None,
+            missing_epoch_ns=self._time_of_block(after_missing) if after_missing else None,
+            unsigned_s=now_s - self._last_signing[1],
         )
 
     def _copy_for_move(self, staged: Staged) -> None:
@@ -523,6 +556,7 @@ class NodeArchive:
         except NoRoomError:
             # An install that did not fit, or release 0.10.0, may have filled the disk with copies.
             remove_other_downloads(self._store, staged.log)
+            self._files.require_room(staged.log.local_files())
             staged.download(on_copied, self._rest)
 
     def _look_after_copies(self) -> None:
@@ -595,7 +629,7 @@ class NodeArchive:
         except BaseException as error:
             if not is_failure(error):
                 raise
-            self._last_failure = self._last_failure or str(error)
+            self._failure = self._failure or reason_of_failure(error)
             self._alarm(f"{type(error).__name__}: {error}")
 
     def _alarm(self, detail: str) -> None:

@@ -84,6 +84,12 @@ class EpochSigner:
         self._next_index, self._lowest_cited = 1, MAX_U64
         self._unverified: tuple[Built, VerifiedEpoch] | None = None
 
+    def end_of_epoch_after(self, archived: int) -> int | None:
+        """Returns the record that follows a rebuilt epoch which is later than epoch `archived`."""
+        if self._unverified is None or self._unverified[0].number <= archived:
+            return None
+        return self._unverified[0].summary.next_sequence
+
     def signature(self, number: int, unanimous: Note | None = None) -> tuple[bytes, int]:
         """Returns this node's note for an epoch, or b"", and its last verified epoch."""
         last, epoch = len(self.summaries), self.verified.get(number)

@@ -50,7 +50,7 @@ class AuditLog:
     ) -> None:
         """Opens or creates the file at `path` in the background.
 
-        `has_room` returns whether the disk had free space at the last check.
+        `has_room` returns whether the disk had room for more entries at the last check.
         """
         self._path = path
         self._has_room = has_room

@@ -13,6 +13,9 @@ for deletion*, which only its copies of the archive's files may use (archive/del
 | under one margin | accepts no new writes as leader, and merges no indexes |
 | under a quarter margin | also accepts no blocks as follower, but still votes and serves reads |
 
+Deletion waits for the archive's writer, whose reads must be in the audit log. That log may
+therefore use the part of the room that a step does not need.
+
 Other programs may still fill the disk, so the `RESERVE` file holds the space for one start. It
 grows with the memtables, and is deleted when a starting or running node needs the space.
 """
@@ -24,7 +27,12 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final
 
-from tallystick_node.limits import MARGIN_SHARE, MAX_MARGIN_BYTES, RESERVE_STEP_BYTES
+from tallystick_node.limits import (
+    MARGIN_SHARE,
+    MAX_MARGIN_BYTES,
+    RESERVE_STEP_BYTES,
+    TRAIL_WRITE_BYTES,
+)
 from tallystick_node.portability import preallocate
 
 RESERVE_FILE: Final = "RESERVE"
@@ -58,6 +66,7 @@ class DiskSpace:
         self.fill = UsageLevel.AMPLE
         self.free_bytes = 0
         self.deletion_bytes = 0
+        self._step_file_bytes = 0
 
     def measure(self) -> UsageLevel:
         disk = os.statvfs(self._directory)
@@ -73,14 +82,15 @@ class DiskSpace:
             self.fill = UsageLevel.LOW if is_low else UsageLevel.AMPLE
         return self.fill
 
-    def set_aside_for_deletion(self, size_bytes: int) -> None:
-        """Sets the room for deletion.
+    def set_aside_for_deletion(self, size_bytes: int, step_file_bytes: int) -> None:
+        """Sets the room for deletion, of which a step's files will probably take `step_file_bytes`.
 
         The room never grows into the last half of the margin. On a disk that is already full, it
         would otherwise keep out the operators' changes that let deletion go on.
         """
         spare_bytes = free_bytes(self._name) - self.margin_bytes // 2
         self.deletion_bytes = max(0, min(size_bytes, max(self.deletion_bytes, spare_bytes)))
+        self._step_file_bytes = max(0, min(step_file_bytes, self.deletion_bytes))
 
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether a quarter of the margin stays free after `size_bytes` are written.
@@ -88,6 +98,13 @@ class DiskSpace:
         A caller that must leave the room for deletion adds `deletion_bytes`.
         """
         return free_bytes(self._name) - size_bytes >= self.margin_bytes // _OUT_SHARE
+
+    def has_room_for_audit_log(self) -> bool:
+        """Returns whether a step of deletion still fits after the audit log's next write, as of the
+        last `measure`.
+        """
+        needed_bytes = self._step_file_bytes + TRAIL_WRITE_BYTES
+        return self.free_bytes - needed_bytes >= self.margin_bytes // _OUT_SHARE
 
     def grow_reserve(self) -> None:
         """Grows the reserve file to cover the unflushed data, if there is room."""

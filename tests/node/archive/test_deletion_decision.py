@@ -8,10 +8,21 @@ import pytest
 from tallystick_node.archive import deletion_blockers as blockers
 from tallystick_node.archive.deletion_decision import (
     Progress,
+    Reason,
+    Retention,
+    first_fault,
     last_usable_epoch,
     member_blocker,
+    reason_of_failure,
     why_no_step,
 )
+from tallystick_node.archive.deletion_room import daily_log_bytes, stored_share
+from tallystick_node.archive.local_files import NoRoomError
+from tallystick_node.epochs.boundaries import Summary
+from tallystick_node.epochs.table_file import DamagedFileError
+from tallystick_node.errors import ArchiveUnavailableError, HistoryLostError
+from tallystick_node.object_store.storage import StorageError
+from tallystick_node.storage.disk_space import UsageLevel
 
 HOUR_NS = 3_600 * 10**9
 NOW_NS = 1_000 * HOUR_NS
@@ -23,6 +34,8 @@ CURRENT = Progress(
     log_time_ns=NOW_NS,
     now_ns=NOW_NS,
     first_unarchived_ns=None,
+    missing_epoch_ns=None,
+    unsigned_s=61,
 )
 BEHIND = {"archived_until_ns": NOW_NS - HOUR_NS - 1}
 
@@ -34,6 +47,12 @@ def members(voters, learners=(), number=0):
 def note(signers, newest, is_unanimous=False):
     signed = SimpleNamespace(signers=lambda _: {*signers}, is_unanimous=lambda _: is_unanimous)
     return SimpleNamespace(signed=signed, history=SimpleNamespace(newest=newest))
+
+
+def wrapped(cause):
+    error = ArchiveUnavailableError("it failed")
+    error.__cause__ = cause
+    return error
 
 
 THREE, WITH_LEARNER = members({1, 2, 3}), members({1, 2, 3}, {4}, number=1)
@@ -71,17 +90,119 @@ def test_a_step_needs_a_signed_and_verified_epoch_of_a_current_archive(changes, 
     assert last_usable_epoch(replace(CURRENT, **changes)) == epoch
 
 
+TWO_DAYS, NOT_AGREED = Retention(2, 2, 27 << 30), Retention(2, 97, 27 << 30)
+LONG_AGO, LATELY = NOW_NS - HOUR_NS - 1, NOW_NS - HOUR_NS
+
+
 @pytest.mark.parametrize(
-    ("changes", "awaits_short_logs", "fault"),
+    ("changes", "retention", "reason"),
     [
-        ({}, False, ""),
-        ({}, True, blockers.SHORT_LOGS_NOT_AGREED),
-        (BEHIND | {"first_unarchived_ns": NOW_NS - HOUR_NS - 1}, True, blockers.ARCHIVE_IS_BEHIND),
-        (BEHIND | {"first_unarchived_ns": NOW_NS - HOUR_NS}, False, ""),
-        ({"signed": 7}, False, ""),
-        ({"signed": 6}, True, blockers.NO_SIGNED_EPOCH),
+        ({}, NOT_AGREED, Reason(blockers.SHORT_LOGS_NOT_AGREED)),
+        (
+            BEHIND | {"first_unarchived_ns": LONG_AGO},
+            NOT_AGREED,
+            Reason(blockers.ARCHIVE_IS_BEHIND),
+        ),
+        (
+            BEHIND | {"first_unarchived_ns": LATELY},
+            TWO_DAYS,
+            Reason("", blockers.ARCHIVE_LACKS_BLOCKS),
+        ),
+        ({"signed": 6}, NOT_AGREED, Reason(blockers.NO_SIGNED_EPOCH)),
+        ({"signed": 6, "unsigned_s": 60}, TWO_DAYS, Reason("", blockers.CATCHING_UP)),
+        ({"signed": 6, "verified": 8}, TWO_DAYS, Reason("", blockers.CATCHING_UP)),
+        ({"missing_epoch_ns": LONG_AGO}, TWO_DAYS, Reason(blockers.EPOCH_IS_MISSING)),
+        ({"missing_epoch_ns": LATELY}, TWO_DAYS, Reason("", blockers.EPOCH_IS_MISSING)),
     ],
 )
-def test_the_fault_that_keeps_a_node_from_a_step(changes, awaits_short_logs, fault):
-    progress = replace(CURRENT, **changes)
-    assert why_no_step(progress, awaits_short_logs=awaits_short_logs) == fault
+def test_what_keeps_a_node_from_a_step(changes, retention, reason):
+    assert why_no_step(replace(CURRENT, **changes), retention) == reason
+
+
+@pytest.mark.parametrize(
+    ("changes", "retention", "ending"),
+    [
+        (
+            {"signed": 7},
+            TWO_DAYS,
+            "snapshot. The log grows by about 27.0 GiB a day. Enlarge the disk",
+        ),
+        ({}, Retention(9, 9, 3 << 19), "1.5 MiB a day. Enlarge the disk, or lower `keep_days`"),
+        (
+            {"now_ns": NOW_NS - 240 * HOUR_NS},
+            Retention(2, 2, 5_000),
+            "has caught up. The log grows by about 5 KiB a day. Enlarge the disk",
+        ),
+    ],
+)
+def test_only_a_full_node_says_that_no_step_is_due(changes, retention, ending):
+    reason = why_no_step(replace(CURRENT, **changes), retention)
+    said = reason.text(UsageLevel.FULL, step_fits=True)
+    assert said.startswith("no step of deletion is due")
+    assert said.endswith(ending)
+    assert ("Log time is 10.0 days ahead" in said) == ("now_ns" in changes)
+    assert reason.text(UsageLevel.LOW, step_fits=True) == ""
+
+
+@pytest.mark.parametrize(
+    ("fill", "step_fits", "said"),
+    [
+        (UsageLevel.LOW, True, "why"),
+        (UsageLevel.FULL, True, "why"),
+        (UsageLevel.OUT, True, f"why. {blockers.NO_ROOM_FOR_BLOCKS}"),
+        (UsageLevel.OUT, False, f"why. {blockers.NO_ROOM_FOR_STEP}"),
+    ],
+)
+def test_a_node_says_if_its_disk_is_too_full_for_the_cure(fill, step_fits, said):
+    assert Reason("why").text(fill, step_fits=step_fits) == said
+
+
+@pytest.mark.parametrize(
+    ("error", "cause", "cure"),
+    [
+        (
+            ArchiveUnavailableError("it failed"),
+            DamagedFileError("x", "missing"),
+            "Repair the archive",
+        ),
+        (HistoryLostError("it failed"), None, "Repair the archive"),
+        (ArchiveUnavailableError("it failed"), StorageError(), "Check `url`"),
+        (ArchiveUnavailableError("it failed"), PermissionError(), "Check `url`"),
+        (ArchiveUnavailableError("it failed"), wrapped(DamagedFileError("x", "y")), "Repair"),
+        (NoRoomError("it failed"), None, "Enlarge the disk"),
+        (ValueError("it failed"), None, "The node retries"),
+    ],
+)
+def test_a_failure_has_a_cure_and_comes_before_a_mere_wait(error, cause, cure):
+    error.__cause__ = cause
+    failure = reason_of_failure(error)
+    assert failure.fault == "it failed"
+    assert failure.if_full.startswith(f"it failed. {cure}")
+    assert first_fault(Reason(if_full="wait"), failure) is first_fault(None, failure) is failure
+    assert first_fault(Reason("a learner"), failure).fault == "a learner"
+
+
+@pytest.mark.parametrize(
+    ("records_by_epoch", "clock_day", "expected_records"),
+    [
+        ([(0, 7)], 0, 7),
+        ([(1, 4), (1, 6), (2, 900), (3, 10), (4, 3)], 4, 10),
+        ([(1, 10), (2, 10), (3, 40), (3, 30)], 3, 70),  # a surge
+        ([(1, 10), (2, 10), (13, 40), (13, 30)], 9, 10),  # log time has paused for a week
+        ([*((x, 900) for x in range(20)), *((x, 10) for x in range(20, 28))], 27, 10),
+    ],
+)
+def test_the_growth_of_a_day(records_by_epoch, clock_day, expected_records):
+    """Each epoch is given as its day and its number of records. The last has not ended."""
+    ends = [Summary()]
+    for day, count in records_by_epoch:
+        ends.append(Summary(ends[-1].next_sequence + count, (24 * day + 12) * HOUR_NS))
+    now_ns = (24 * clock_day + 12) * HOUR_NS
+    assert daily_log_bytes(ends[1:-1], ends[-1], now_ns) == 128 * expected_records
+
+
+def test_the_copies_show_how_well_the_log_compresses():
+    kept = [Summary(1_001), Summary(1_501), Summary(2_001)]
+    uncompressed = 1_000 * 128 + 20_000
+    shares = [stored_share(kept, 20_000, x) for x in (uncompressed // 4, 2 * uncompressed, 0)]
+    assert shares == [0.25, 1, 1]

@@ -18,6 +18,7 @@ from tallystick_node.epochs import table_file
 from tallystick_node.epochs.notes import RESTORED_RUNS
 from tallystick_node.errors import ArchiveUnavailableError, HistoryLostError
 from tallystick_node.object_store.storage import DirectoryStorage
+from tallystick_node.storage.disk_space import UsageLevel
 
 ACTIVE = {1, 17, 63, 64, 69}
 
@@ -171,7 +172,7 @@ async def test_a_round_with_a_failed_step_stages_a_snapshot_but_deletes_nothing(
     archive = NodeArchive(Mock(directory=tmp_path), Mock(), Mock(), Mock(), Mock())
     for name in "_store", "_read_lost_ranges", "_sign", "_read_note", "_prepare_move":
         setattr(archive, name, Mock())
-    archive._stage = AsyncMock()
+    archive._stage, archive._store.disk_space.fill = AsyncMock(), UsageLevel.LOW
     getattr(archive, step).side_effect = ArchiveUnavailableError("it is damaged")
     archive.connect(replica := Mock(needs_deleted_log=True), Mock(), Mock(is_needed=True))
     await archive._round(Mock(), Mock())

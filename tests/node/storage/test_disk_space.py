@@ -150,10 +150,10 @@ def test_reserve_file_is_freed_for_startup_on_full_disk(tmp_path: Path, disk: Di
 def test_payments_stop_while_a_step_of_deletion_still_fits(tmp_path: Path, disk: Disk) -> None:
     space = disk_space.DiskSpace(tmp_path, lambda: 0)
     space.measure()
-    space.set_aside_for_deletion(3 * GIB)
+    space.set_aside_for_deletion(3 * GIB, GIB)
     for free, level in ((6, "AMPLE"), (5.5, "LOW"), (3.5, "FULL"), (3.125, "OUT")):
         disk.free = int(free * GIB)
-        space.set_aside_for_deletion(3 * GIB)
+        space.set_aside_for_deletion(3 * GIB, GIB)
         assert (space.measure().name, space.deletion_bytes) == (level, 3 * GIB)
     assert disk_space.missing_bytes(tmp_path, 2 * GIB) == 0
     assert disk_space.missing_bytes(tmp_path, 3 * GIB) == GIB // 8
@@ -165,6 +165,27 @@ def test_a_disk_that_is_already_full_can_still_store_a_change_of_members(
     disk.free = GIB - 4096
     space = disk_space.DiskSpace(tmp_path, lambda: 0)
     space.measure()
-    space.set_aside_for_deletion(3 * GIB)
+    space.set_aside_for_deletion(3 * GIB, GIB)
     assert space.measure() is UsageLevel.FULL
     assert space.has_room(GIB // 8 + space.deletion_bytes)
+
+
+@pytest.mark.parametrize(
+    ("free", "step_files", "is_logged"),
+    [
+        (3 * GIB, GIB, True),  # another program has taken the whole margin
+        (GIB + GIB // 4 + 4_096, GIB, True),
+        (GIB + GIB // 4 + 4_095, GIB, False),
+        (3 * GIB + GIB // 2, 9 * GIB, True),  # no more than the room is ever kept free
+        (GIB // 4, -GIB, False),  # the step's files are downloaded
+    ],
+)
+def test_the_audit_log_may_use_the_room_that_a_step_does_not_need(
+    tmp_path: Path, disk: Disk, free: int, step_files: int, is_logged: bool
+) -> None:
+    space = disk_space.DiskSpace(tmp_path, lambda: 0)
+    space.measure()
+    space.set_aside_for_deletion(3 * GIB, step_files)
+    disk.free = free
+    space.measure()
+    assert space.has_room_for_audit_log() == is_logged
