@@ -300,6 +300,7 @@ class FakeNode:
     streams: int = 0  # currently open
     reads: int = 0
     fail_reads: int = 0
+    read_clock_skew_ns: int = 0
     server: grpc.aio.Server | None = None
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
     gate: asyncio.Event | None = None
@@ -464,7 +465,7 @@ class FakeNode:
             ledger_id=self.cluster.genesis.ledger_id,
             kernel=self.cluster.ledger.rows,  # type: ignore[arg-type]  # all that it asks for
             log_time_ns=lambda: self.cluster.ledger.state.min_timestamp_ns,
-            clock_ns=self.cluster.clock,
+            clock_ns=lambda: self.cluster.clock() + self.read_clock_skew_ns,
         )
 
     def _rows(self) -> RowService:

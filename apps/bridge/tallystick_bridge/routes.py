@@ -25,7 +25,7 @@ from tallystick import (
     Signer,
     UnitRow,
 )
-from tallystick.reading.second_node_confirmation import CLOCKS_DIFFER
+from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits
 from tallystick_bridge.ledger_connections import Ledger

@@ -20,7 +20,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, T
 from tallystick.limits import SUPPORTED_ROUND_TRIP_S
 from tallystick.reading.node_health import HealthDetails, NodeHealth
 from tallystick.reading.node_status import NodeStatus
-from tallystick.reading.second_node_confirmation import CLOCKS_DIFFER
+from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.transport.tls_failures import TlsFailure
 from tallystick_cli.support import capacity
 from tallystick_cli.support.formatting import counted
@@ -332,7 +332,11 @@ def _health_problems(details: HealthDetails) -> Iterator[str]:
         yield f"raised alarms in the last ten minutes: {', '.join(details.alarms)}"
     if details.disk_low:
         state = "a full disk and rejects writes" if details.disk_full else "a nearly full disk"
-        yield f"has {state}: {details.disk_free_bytes >> 20:,} MiB are free"
+        room_mib = details.old_log.deletion_bytes >> 20 if details.old_log else 0
+        room = f", of which {room_mib:,} MiB are set aside for deleting old log" if room_mib else ""
+        yield f"has {state}: {details.disk_free_bytes >> 20:,} MiB are free{room}"
+    if details.disk_full and details.old_log is None:
+        yield "reports no [archive] section, and so keeps its whole log. Enlarge the disk"
     is_filling = details.disk_low or (details.capacity and details.capacity.disk_filling)
     if is_filling and details.old_log and details.old_log.not_deleting:
         yield f"deletes no old log: {details.old_log.not_deleting}"

@@ -3,14 +3,14 @@
 Reads go to the presumed leader, and then to the other nodes in turn. Long reads of history first
 try a nearby follower (follower_choice.py). Unless `stale` is set, reads are linearizable, so they
 reflect every receipt already returned. Failed reads are retried until the deadline, which is always
-safe.
+safe. A read that a node refuses for its clock is tried once on each other node.
 
 Nodes show balances and envelopes only to their owners, so each attempt carries a read token
 (`tallystick_ledger.signing.read_token`), which is a signature over the request.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -86,6 +86,8 @@ from tallystick_proto.v1 import ledger_pb2
 
 _LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
 _LEAST_TOKEN_LIFE_S: Final = limits.READ_TOKEN_LIFETIME_S - limits.READ_TOKEN_REUSE_S
+# In a node's message when clock skew invalidates a token.
+CLOCKS_DIFFER: Final = "token is not good"
 _TIMER_SLACK_S: Final = 0.005  # a timer can fire this much before the deadline
 
 _Row = TypeVar("_Row", bound=Row)
@@ -308,6 +310,22 @@ class Reader:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         sent = request.SerializeToString()
+        return await self._send_once(
+            address, method, sent, key, timeout_s, patient=patient, now_ns=now_ns, max_s=max_s
+        )
+
+    async def _send_once(
+        self,
+        address: str,
+        method: ReadMethod[Response],
+        sent: bytes,
+        key: SigningKey | None,
+        timeout_s: float,
+        *,
+        patient: bool = False,
+        now_ns: int | None = None,
+        max_s: float = 0.0,
+    ) -> Response:
         node = self._pool.node(address)
         try:
             connect_s = min(timeout_s, limits.CONNECT_TIMEOUT_S)
@@ -467,7 +485,10 @@ class Reader:
                 if isinstance(failure, AccessDenied) and took_s > _LEAST_TOKEN_LIFE_S:
                     continue  # the clock stepped or the process was paused, so the token expired
                 if isinstance(failure, AccessDenied | ProtocolError):
-                    raise failure from error
+                    failure.__cause__ = error
+                    others = self._pool.addresses if address is None else ()
+                    send = partial(self._send_once, method=method, sent=request, key=key)
+                    return await self._fail_over(node, failure, others, send, give_up_at)
                 archive_error = failure if type(failure) is ArchiveUnavailable else archive_error
                 slow_error = failure if SLOW_LINK in failure.details else slow_error
                 lost_count += failure is archive_error and not failure.retryable
@@ -482,3 +503,44 @@ class Reader:
                 return late_response
             if delay_s >= left_s or lost_count >= len(self._pool.addresses):
                 raise archive_error or slow_error or cause
+
+    async def _fail_over(
+        self,
+        refusing: Node,
+        refusal: TallystickError,
+        addresses: Sequence[str],
+        send: Callable[..., Awaitable[Response]],
+        give_up_at: float,
+    ) -> tuple[Response, Node]:
+        """Sends a read once to each other address, if a node has refused it for its clock.
+
+        The first node that responds gets the later reads too. If none does, it raises `refusal`.
+
+        Raises:
+            AccessDenied, ArchiveUnavailable, ProtocolError: The read was refused.
+        """
+        if not _is_clock_refusal(refusal):
+            raise refusal
+        loop = asyncio.get_running_loop()
+        others = [each for each in addresses if each != refusing.address]
+        for asked, address in enumerate(others):
+            if (left_s := give_up_at - loop.time()) <= 0:
+                break
+            # A silent node must leave time for the rest.
+            share_s = left_s / (len(others) - asked)
+            try:
+                response = await send(address, timeout_s=share_s, max_s=left_s)
+            except (AccessDenied, ArchiveUnavailable, ProtocolError) as error:
+                if not _is_clock_refusal(error):
+                    raise
+            except ConnectionFailed:
+                pass
+            else:
+                node = self._pool.node(address)
+                self._pool.switch(refusing, node)
+                return response, node
+        raise refusal
+
+
+def _is_clock_refusal(error: TallystickError) -> bool:
+    return isinstance(error, AccessDenied) and CLOCKS_DIFFER in error.details

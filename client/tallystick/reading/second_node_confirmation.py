@@ -51,7 +51,7 @@ from tallystick.reading.envelope_lookup import (
     envelope_request,
     lookup_outcome,
 )
-from tallystick.reading.read_requests import Reader
+from tallystick.reading.read_requests import CLOCKS_DIFFER, Reader
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, ReadMethod, Response
@@ -70,8 +70,6 @@ _SIGNER: Final = HEADER.slice_of("signer")
 _KIND: Final = struct.Struct("<H")
 _Fact = TypeVar("_Fact", bound=Hashable)
 _UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
-# in a node's message when clock skew invalidates a token
-CLOCKS_DIFFER: Final = "token is not good"
 _KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
 
 

@@ -6,7 +6,7 @@ import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 
 from tallystick.errors import ConnectionFailed
-from tallystick.reading.node_health import HealthDetails, NodeCapacity, NodeHealth
+from tallystick.reading.node_health import HealthDetails, NodeCapacity, NodeHealth, OldLogStatus
 from tallystick.reading.node_status import decode_status
 from tallystick.reading.quotas import Quota
 from tallystick_cli.support.cluster_health import DAY_S, ClusterHealth, Probe
@@ -52,7 +52,16 @@ def node(raft_id: int, applied: int = 5_000, not_ready: str = "", **details: obj
             ["part: it is behind", "4,993 log entries"],
         ),
         ([node(1, disk_low=True)], {1, 2, 3}, ["nearly full disk"]),
-        ([node(1, disk_low=True, disk_full=True)], {1, 2, 3}, ["rejects writes"]),
+        (
+            [node(1, disk_low=True, disk_full=True)],
+            {1, 2, 3},
+            ["rejects writes: 1,048,576 MiB are free.", "keeps its whole log. Enlarge the disk"],
+        ),
+        (
+            [node(1, disk_low=True, disk_full=True, old_log=OldLogStatus(2, True, "why", 5 << 30))],
+            {1, 2, 3},
+            ["of which 5,120 MiB are set aside for deleting", "deletes no old log: why"],
+        ),
         (
             [node(1, certificate_left_s=2 * DAY_S)],
             {1, 2, 3},
