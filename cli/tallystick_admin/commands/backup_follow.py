@@ -1,6 +1,9 @@
 """The loop of `tallystick backup --follow`."""
 
+import errno
+import os
 import signal
+import tempfile
 import time
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -10,6 +13,7 @@ import typer
 
 from tallystick import Client
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
+from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.texts.escaping import for_terminal
 from tallystick_admin.archiving import collect_signatures, extend_archive
 from tallystick_admin.commands.error_conversion import error_text
@@ -24,6 +28,7 @@ from tallystick_node.throttle import Throttle
 
 # The limit for building epochs, and again for scrubbing, so that copying resumes within a minute.
 _WORK_S: Final = 10.0
+_NO_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
 @dataclass
@@ -56,12 +61,10 @@ class Follower:
                     try:
                         while True:
                             time.sleep(self._round(opened.client))
-                    except (AccessDenied, ConfigurationError, LedgerForked):
-                        raise
-                    except TallystickError as error:
-                        _warn(f"retrying in {self.every_s:g} s: {error.details}")
-                    except (NodeError, OSError) as error:
-                        _warn(f"retrying in {self.every_s:g} s: {error_text(error)}")
+                    except (TallystickError, NodeError, OSError) as error:
+                        if is_final(error):
+                            raise
+                        _warn(f"retrying in {self.every_s:g} s: {describe(error, self.backup)}")
                 self._has_failed = True
                 time.sleep(self.every_s)
 
@@ -99,6 +102,27 @@ class Follower:
         elif not self._has_failed:  # without reports, the alert for an old backup fires
             client.proofs.report_backup(skip=copied.skipped)
         return max(0.0, next_s - time.monotonic()) if is_done else 0.0
+
+
+def is_final(error: Exception) -> bool:
+    """Returns whether trying again cannot help. A wrong clock may be corrected meanwhile."""
+    if isinstance(error, AccessDenied):
+        return CLOCKS_DIFFER not in error.details
+    return isinstance(error, ConfigurationError | LedgerForked)
+
+
+def describe(error: Exception, backup: Backup) -> str:
+    """Returns an error's message, and where to look if it names neither a clock nor a file."""
+    if isinstance(error, AccessDenied):
+        return f"{error.details} Check this machine's clock."
+    if isinstance(error, TallystickError):
+        return error.details
+    if isinstance(error, OSError) and error.errno in _NO_SPACE and not error.filename:
+        own = f", or for {backup.storage}" if backup.storage.can_append else ""
+        # Not `gettempdir`, which fails if it can write nowhere.
+        folder = tempfile.tempdir or os.environ.get("TMPDIR", "/tmp")  # noqa: S108
+        return f"{error.strerror}. Make room in TMPDIR ({folder}){own}."
+    return error_text(error)
 
 
 def _warn(text: str) -> None:

@@ -20,6 +20,7 @@ from tests.node.backups.in_process import decided
 from tests.node.backups.verification import FAST, size_of
 from typer.testing import CliRunner
 
+from tallystick import AccessDenied
 from tallystick.errors import TallystickError
 from tallystick_admin.archiving import collect_signatures, extend_archive
 from tallystick_admin.backup import Copied, back_up
@@ -407,6 +408,31 @@ def test_follow_survives_errors_and_reports_only_good_rounds(ledger, path, monke
     damaged, down = capsys.readouterr().err.splitlines()
     assert "the backup is damaged: epochs/0000000001-" in damaged
     assert "retrying in 20 s: only 0 nodes are reachable" in down
+
+
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [
+        (AccessDenied("The read token is not good: it expired."), "Check this machine's clock."),
+        (
+            OSError(errno.ENOSPC, "No space left on device"),
+            "device. Make room in TMPDIR (/scratch)",
+        ),
+        (OSError(errno.EDQUOT, "Disk quota exceeded"), "exceeded. Make room in TMPDIR (/scratch)"),
+        (OSError(errno.ENOSPC, "No space left on device", "open/1"), "open/1: No space left"),
+    ],
+)
+def test_follow_retries_until_its_key_is_refused(
+    ledger, tmp_path, monkeypatch, capsys, error, advice
+):
+    options = Mock(session=lambda: nullcontext(Mock()))
+    follower = Follower(options, Backup.create(tmp_path / "new", ledger.genesis), FAST, None, 0)
+    follower._round = Mock(side_effect=[error, AccessDenied("The key has expired.")])
+    monkeypatch.setattr("signal.signal", Mock())
+    monkeypatch.setattr("tempfile.tempdir", "/scratch")
+    with pytest.raises(AccessDenied, match="key has expired"):
+        follower.run()
+    assert advice in capsys.readouterr().err
 
 
 @pytest.mark.thorough
