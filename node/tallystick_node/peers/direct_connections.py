@@ -22,6 +22,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import node_name, transport_identity
+from tallystick_node.peers.name_lookup import SocketAddress, resolve
 from tallystick_node.peers.tls import start_tls
 from tallystick_node.peers.wire import (
     ADDRESS_REQUEST,
@@ -286,12 +287,11 @@ async def _connect(address: str) -> socket.socket:
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
     try:
-        if int(port) > _MAX_PORT:
+        if not 0 <= int(port) <= _MAX_PORT:
             raise ValueError("the port in a peer's address is out of range")
-        found = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
+        untried = await resolve(host.strip("[]"), int(port))
     except ValueError as bad:  # the ledger accepts any text, which must not crash a node
         raise OSError(f"invalid address: {address!r}") from bad
-    untried = [(family, where) for family, _, _, _, where in found]
     trying: set[asyncio.Task[socket.socket]] = set()
     error: BaseException | None = None
     try:
@@ -314,7 +314,7 @@ async def _connect(address: str) -> socket.socket:
     raise error or OSError(f"no address found for host {host}")
 
 
-async def _connect_to(family: int, where: tuple[str | int | bytes, ...]) -> socket.socket:
+async def _connect_to(family: int, where: SocketAddress) -> socket.socket:
     connection = socket.socket(family, socket.SOCK_STREAM)
     try:
         connection.setblocking(False)

@@ -434,12 +434,12 @@ async def test_dial_falls_back_to_next_address_when_first_hangs(cluster, monkeyp
             for each in ("127.0.0.2", host)
         ]
 
-        look_up = asyncio.get_running_loop().getaddrinfo
+        look_up = socket.getaddrinfo
 
-        async def answer(host, *args, **options):
-            return found if host == "peer.test" else await look_up(host, *args, **options)
+        def answer(host, *args, **options):
+            return found if host == "peer.test" else look_up(host, *args, **options)
 
-        monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", answer, raising=False)
+        monkeypatch.setattr(socket, "getaddrinfo", answer)
         await cluster.nodes[1].start()
         async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
             link = await caller(cluster, 3).open(1, f"peer.test:{port}")
