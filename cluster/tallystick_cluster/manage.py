@@ -133,7 +133,7 @@ def _write_pid_file(path: Path, text: str, process: subprocess.Popen[bytes]) -> 
             path.write_text(text)
         except OSError as error:
             is_late = time.monotonic() > deadline_s or process.poll() is not None
-            if error.errno != errno.ENOSPC or is_late:
+            if error.errno not in {errno.ENOSPC, errno.EDQUOT} or is_late:
                 raise
         else:
             return

@@ -117,4 +117,4 @@ async def test_a_locked_store_is_a_temporary_failure(cluster: Cluster) -> None:
     await node.start()
     done = await run(node)
     assert done.returncode == ExitCode.TEMPORARY, done.stderr
-    assert "cannot open the store" in done.stderr
+    assert "the node is already running" in done.stderr

@@ -93,7 +93,8 @@ _CACHED_END_BYTES: Final = 64 * 1024
 # Without compaction, level 0 only grows, so its file count must never stall writes.
 _NO_TRIGGER: Final = 1 << 30
 # RocksDB reports errors only as text.
-_TEMPORARY_ERRORS: Final = ("While lock file", "No space left on device")
+_LOCKED: Final = "While lock file"
+_NO_SPACE: Final = ("No space left on device", "Disk quota exceeded")
 _NO_HARD_LINK: Final = "while link file"
 _NO_DIRECT_IO: Final = "Direct I/O is not supported"
 
@@ -291,7 +292,12 @@ def _translate_errors(path: Path) -> Iterator[None]:
             raise DamagedLogError(f"the store in {path} is corrupt: {error}") from error
         if "No such file" in str(error):
             raise DamagedLogError(f"the store in {path} lacks a file: {error}") from error
-        is_temporary = any(text in str(error) for text in _TEMPORARY_ERRORS)
+        if _LOCKED in str(error):
+            raise TemporaryStartError(
+                f"cannot open the store in {path}: the node is already running, or another "
+                "command is using its directory. Stop that process first"
+            ) from error
+        is_temporary = any(text in str(error) for text in _NO_SPACE)
         error_type = TemporaryStartError if is_temporary else StartRefusedError
         raise error_type(f"cannot open the store in {path}: {error}") from error
 
