@@ -11,8 +11,10 @@ from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_admin.restore.plan import End, Facts, Plan, Stage, may_be_absent, rival_majority
 from tallystick_cli.support.formatting import counted, name_nodes
 from tallystick_cli.support.group import describe_removal_commands
+from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.governance.restore_terms import NodeList
 from tallystick_node.backups.used_decisions import RESTORED_NODES_FILE
+from tallystick_node.object_store.storage import NoConditionalWritesError
 
 UPGRADE_FIRST: Final = (
     "Keys from the genesis do not suffice for this restore, so releases up to 0.6.0 cannot verify "
@@ -229,4 +231,12 @@ def absent_list_error(facts: Facts, absent: Collection[int]) -> InvalidArgument:
         f"Cannot restore without {name_nodes(absent)}: {membership.majority} of the voters, "
         f"{name_nodes(membership.voters)}, must take part.",
         advice="A node can take part on any machine that has its key backup.",
+    )
+
+
+def download_error(location: str, error: NoConditionalWritesError) -> CommandFailed:
+    return CommandFailed(
+        f"{location}: a restore must write to its backup, but {error.flaw}.",
+        advice="Download the backup to a directory, for example with "
+        f"`aws s3 sync {shlex.quote(location)} DIRECTORY`, and restore from that directory.",
     )

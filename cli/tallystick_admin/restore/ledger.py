@@ -55,7 +55,7 @@ from tallystick_node.backups.restore import is_restored
 from tallystick_node.backups.used_decisions import mark_used, restored_nodes
 from tallystick_node.consensus.stale_replica import LogEnd
 from tallystick_node.errors import ArchiveUnavailableError
-from tallystick_node.object_store.storage import Storage, StorageError
+from tallystick_node.object_store.storage import NoConditionalWritesError, Storage, StorageError
 from tallystick_node.peers.identity import RESTORED_FILE
 from tallystick_node.process_setup import processor_count
 from tallystick_node.salvage.survey import Scope, Start, Survey, survey
@@ -168,10 +168,23 @@ def restore_ledger(storage: Storage, request: Request, callbacks: Callbacks) -> 
 
     Raises:
         InvalidArgument: A key may not sign, or the request does not fit the existing plan.
-        CommandFailed: The backup or a key backup is damaged.
+        CommandFailed: The backup or a key backup is damaged, or a bucket cannot take the decision.
         NodeError, LedgerError, OSError: A file is invalid, or cannot be read or written.
     """
-    return _Restore(storage, request, callbacks).run()
+    try:
+        return _Restore(storage, request, callbacks).run()
+    except NoConditionalWritesError as error:
+        raise advice.download_error(str(storage), error) from error
+
+
+def require_conditional_writes(storage: Storage) -> None:
+    """Raises `CommandFailed` with the advice to download a bucket that lacks conditional writes."""
+    try:
+        storage.require_conditional_writes()
+    except NoConditionalWritesError as error:
+        raise advice.download_error(str(storage), error) from error
+    except StorageError:
+        pass  # read-only credentials, or a lost file: a write that is needed reports that
 
 
 class _Restore:
@@ -184,6 +197,9 @@ class _Restore:
             self._read_days = damage.longest_keep_days(request.nodes or request.kept)
 
     def run(self) -> Outcome:
+        # Before the audit, which takes long. An existing plan may need no further signature.
+        if self._request.ended or (self._request.signs and not self._storage.read(RESTORED_FILE)):
+            self._check_writes()
         ends = self._append_ended_log()
         # Nodes verify what they copy, so that log is read beforehand only to find all its damage.
         reads_first = self._request.is_check or self._request.accepts_loss
@@ -192,6 +208,10 @@ class _Restore:
         except (DamagedBackupError, ArchiveUnavailableError):
             # Try again, and this time search all the log that the nodes copy for damage first.
             return self._attempt(self._read_days, ends)
+
+    def _check_writes(self) -> None:
+        if not self._request.is_rehearsal:
+            require_conditional_writes(self._storage)
 
     def _append_ended_log(self) -> dict[int, LogEnd]:
         if not (ended := self._request.ended):
@@ -365,6 +385,7 @@ class _Restore:
         key = read_operator_key(found, plan.facts.present.operators, key_file)
         signed = steps.sign(plan, key, intent)
         if signed is not plan:
+            self._check_writes()
             verified.running.require_ledger_down(intent.absent)
             if signed.needs_proof:
                 self._callbacks.on_upgrade_needed()

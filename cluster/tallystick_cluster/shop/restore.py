@@ -30,7 +30,12 @@ from tallystick_admin.commands.backup import backup as back_up_ledger
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.recover import recover_node
 from tallystick_admin.restore.advice import alternatives, next_step
-from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
+from tallystick_admin.restore.ledger import (
+    Callbacks,
+    Request,
+    require_conditional_writes,
+    restore_ledger,
+)
 from tallystick_admin.restore.outlook import FORK_WARNING, describe_replacement
 from tallystick_admin.restore.plan import End, Stage, furthest_end, is_history, may_have_forked
 from tallystick_cli.support.formatting import moment
@@ -105,6 +110,7 @@ class _Restore:
                 advice="Check the location and the folder. If the copies are lost, so are the "
                 "API keys and the settings, but `tallystick restore` gets the balances back.",
             )
+        require_conditional_writes(self._backup.storage)
         self._header, self._files = copy.header, copy.decrypt(self._operator)
         self._database = self._files.pop(contents.DATABASE)
         _require_known_schema(self._database)

@@ -24,6 +24,7 @@ from tests.apps.console.conftest import eventually
 from tests.apps.gateway.monitoring.cures import cured, words_of
 from tests.cluster.saved_shop import contents_of, copy
 from tests.cluster.shop_guide import DOCS
+from tests.node.backups.fake_s3 import serve_copy
 
 from tallystick import SigningKey
 from tallystick_cli.support.formatting import moment
@@ -130,6 +131,18 @@ def test_one_flipped_bit_in_a_key_of_the_backup_is_noticed(world, name):
     world.shop.save_state(**{name: f"{int(key, 16) ^ 1:064x}"})
     assert "moved aside for the backup's: shop.json." in world.follow_advice()
     assert getattr(world.shop.state, name) == key
+
+
+def test_a_copy_in_a_bucket_without_conditional_writes_must_be_downloaded(world, monkeypatch):
+    world.lose_all_but_the_keys()
+    before = contents_of(world.shop.offline_folder)
+    serve_copy(world.location, "ignores", monkeypatch)
+    code, said = world.start("shop --restore s3://copy --yes", world.sell)
+    assert code
+    assert "Download the backup to a directory" in " ".join(said.split())
+    assert {x: y for x, y in contents_of(world.host.shop).items() if y} == before
+    line = f"shop --restore {world.location} --yes"
+    assert world.start(line, world.sell)[0] == 0
 
 
 def test_an_older_log_does_not_sell(world):
