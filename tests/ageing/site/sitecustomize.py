@@ -48,6 +48,10 @@ override(node_limits, SEGMENT_ENTRIES=64, SEGMENT_CHUNK_BYTES=8_192, HISTORY_CHU
 override(node_limits, **json.loads(os.environ.get("AGEING_NODE_LIMITS", "{}")))
 if "tallystick_node" in sys.orig_argv:
     kill_points.add(kill_points.DELETING + kill_points.INSTALLING)
+    if "AGEING_SMALL_DISKS" in os.environ:
+        import small_disks
+
+        small_disks.apply()
     if "AGEING_SMALL_BUFFERS" in os.environ:
         import small_buffers
 
