@@ -1,19 +1,24 @@
 """Usage: the quantity consumed of each meter.
 
-Write `Usage({Meter.INPUT: 1200, Meter.OUTPUT: 80})`, or `input=1200,output=80` as text. A zero
-count costs the same as an absent one, and compares equal. Only `Hold.observe_usage` tells them
-apart: `input=0` replaces an earlier report's prompt. Usages can be added but not subtracted.
+Write `Usage({"input": 1200, "output": 80})`, with names or `Meter` members as keys, or
+`input=1200,output=80` as text. A zero count costs the same as an absent one, and compares equal.
+Only `Hold.observe_usage` tells them apart: `input=0` replaces an earlier report's prompt. Usages
+can be added but not subtracted.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final, final
+from contextlib import suppress
+from typing import Final, TypeVar, cast, final
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.limits import MAX_U64
 from tallystick.prices.meters import BY_LABEL, Group, Meter
 from tallystick_ledger.config.toml_json_parsing import did_you_mean
+
+# A type variable, because `Mapping` is invariant in its keys.
+_Key = TypeVar("_Key", bound=Meter | str)
 
 _COUNT: Final = re.compile(r"[0-9]{1,20}")
 # What model APIs call a meter, in lowercase, without separators and without "tokens" or "count".
@@ -35,21 +40,27 @@ class Usage:
     """An immutable mapping from meters to the quantities used. Nothing is counted under two meters.
 
     Args:
-        counts: The quantity of each meter.
+        counts: The quantity of each meter. A key is a `Meter`, or its name, such as `input`.
         lengths: The input tokens of each model call, if a response took several. Price bands use
             these instead of their sum. Ignored in comparisons.
 
     Raises:
         UsageRefused: A count is not an `int` from 0 to 2^64 - 1 (NOT_A_COUNT).
+        InvalidArgument: A meter is unknown or repeated.
     """
 
     __slots__ = ("_counts", "_lengths", "_zero_meters")
 
-    def __init__(self, counts: Mapping[Meter, int], lengths: Sequence[int] = ()) -> None:
+    def __init__(self, counts: Mapping[_Key, int], lengths: Sequence[int] = ()) -> None:
         self._counts: Final[dict[Meter, int]] = {}
         self._zero_meters: tuple[Meter, ...] = ()
-        for meter in sorted(counts):
-            count = counts[meter]
+        by_meter = cast("Mapping[Meter, int]", counts)
+        for key in counts:
+            if type(key) is not Meter:
+                by_meter = _with_meters_as_keys(counts)
+                break
+        for meter in sorted(by_meter):
+            count = by_meter[meter]
             if type(count) is not int or not 0 <= count <= MAX_U64:
                 raise UsageRefused(UsageReason.NOT_A_COUNT, f"{meter.label}={count!r}")
             if count:
@@ -58,8 +69,8 @@ class Usage:
                 self._zero_meters += (meter,)
         self._lengths: Final = tuple(lengths)
 
-    def __getitem__(self, meter: Meter) -> int:
-        return self._counts.get(meter, 0)
+    def __getitem__(self, meter: Meter | str) -> int:
+        return self._counts.get(_find_meter(meter) if isinstance(meter, str) else meter, 0)
 
     def __iter__(self) -> Iterator[tuple[Meter, int]]:
         """Yields each used meter and its count, in meter order."""
@@ -109,6 +120,24 @@ class Usage:
         input length and the request's total.
         """
         return any(min(self.lengths) <= each < self.input_length for each in thresholds if each)
+
+
+def _with_meters_as_keys(counts: Mapping[_Key, int]) -> dict[Meter, int]:
+    by_meter: dict[Meter, int] = {}
+    for key, count in counts.items():
+        if (meter := _find_meter(key)) in by_meter:
+            raise InvalidArgument(f"Meter {meter.label} is given twice.")
+        by_meter[meter] = count
+    return by_meter
+
+
+def _find_meter(key: Meter | str) -> Meter:
+    """Returns the meter with this name or number, or raises `InvalidArgument`."""
+    if isinstance(key, str) and key in BY_LABEL:
+        return BY_LABEL[key]
+    with suppress(ValueError):
+        return Meter(cast("int", key))
+    raise _unknown_meter_error(str(key), str(key))
 
 
 def parse_usage(text: str) -> Usage:

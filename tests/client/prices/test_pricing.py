@@ -134,3 +134,25 @@ def test_malformed_usage_text_is_rejected(text: str) -> None:
 def test_input_length_sums_the_input_meters() -> None:
     used = parse_usage("input=1,cache_read=20,cache_write_1h=300,output=4000,request=1")
     assert used.input_length == 321
+
+
+def test_a_meter_can_be_given_by_its_name() -> None:
+    usage = Usage({"output": 2, Meter.CACHE_READ: 3, "input": 1})
+    assert usage == Usage({Meter.INPUT: 1, Meter.CACHE_READ: 3, Meter.OUTPUT: 2})
+    assert str(usage) == "input=1,cache_read=3,output=2"
+    assert (usage["output"], usage["reasoning"], usage.input_length) == (2, 0, 4)
+    assert Usage({"input": 0})._stated_counts() == {Meter.INPUT: 0}
+
+
+@pytest.mark.parametrize(
+    ("given", "error", "said"),
+    [
+        ({"prompt_tokens": 1}, InvalidArgument, "did you mean input"),
+        ({None: 1}, InvalidArgument, "Unknown meter 'None'"),
+        ({"input": 1, Meter.INPUT: 2}, InvalidArgument, "given twice"),
+        ({"input": -1}, UsageRefused, "input=-1"),
+    ],
+)
+def test_a_wrong_name_or_count_is_refused(given, error, said) -> None:
+    with pytest.raises(error, match=said):
+        Usage(given)
