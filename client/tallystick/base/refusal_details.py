@@ -34,8 +34,8 @@ def add_details(
             reason = f"{ids.account_text(error.account)} does not have {amount}."
             if isinstance(error, FundsHeld):
                 reason = (
-                    f"{ids.account_text(error.account)} has {amount}, but part of it is reserved "
-                    "by holds."
+                    f"{ids.account_text(error.account)} does not have {amount} available, because "
+                    "holds reserve too much of its balance."
                 )
     if error.code == Code.RESERVED_NONZERO.name and _is_cross_ledger(record):
         reason = (

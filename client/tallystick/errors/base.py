@@ -84,7 +84,7 @@ class HoldExhausted(TallystickError):  # noqa: N818 - a public name
     `__cause__` gives the reason.
 
     Attributes:
-        pinned: The amount that the hold covers and that will be captured, in minor units.
+        pinned: The amount that will be captured, in minor units. It can be less than the hold.
     """
 
     code = "HOLD_EXHAUSTED"

@@ -378,7 +378,9 @@ class Hold:
     def _cut(self) -> HoldExhausted:
         """Marks the stream as cut, and returns the error that ends it."""
         self._is_cut = True
-        return HoldExhausted(self.observed, self._format(self.observed))
+        terms = self._record.terms
+        covered = self.maximum + (terms.debt_limit if terms else 0)
+        return HoldExhausted(self.observed, self._format(covered) or str(covered))
 
     def _cut_for_time(self) -> HoldExhausted:
         error = self._cut()

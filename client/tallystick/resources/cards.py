@@ -188,9 +188,8 @@ class Cards(Resource):
         selling = [(row, each) for row, each in found if row.is_effective(at_ns)]
         if not selling:
             text = model if isinstance(model, str) else model.hex()
-            error = Unpriced(whose.hex(), text, "a request", UnpricedReason.NO_CARD)
-            error.advice = _missing_card_advice([row for row, _ in found], at_ns)
-            raise error
+            name = self._ids.known.principal_name(whose)
+            raise _missing_card_error(whose, name, text, [row for row, _ in found], at_ns)
         newest = max(selling, key=lambda each: each[0].effective_from_ns)
         (listed,) = await self._catalogue.load_listings([newest], signer, deadline_s)
         kept.set_current_card(whose, model, (newest[0].card, newest[1]))
@@ -475,9 +474,20 @@ def _add_all(draft: Draft, records: Sequence[Record]) -> None:
         draft.add(record)
 
 
-def _missing_card_advice(rows: Sequence[CardRow], at_ns: int) -> str:
-    """Returns what to do if none of a model's rate cards is in effect."""
+def _missing_card_error(
+    owner: PrincipalId, name: str, model: str, rows: Sequence[CardRow], at_ns: int
+) -> Unpriced:
+    """Returns the error for a model none of whose rate cards, `rows`, is in effect."""
+    error = Unpriced(owner.hex(), model, "a request", UnpricedReason.NO_CARD)
     starts = [row.effective_from_ns for row in rows if row.is_published]
     if later := [each for each in starts if each > at_ns]:
-        return f"Its rate card takes effect at {format_instant(min(later))} UTC. Try again then."
-    return "Check the names of the model and the provider, or publish a rate card for the model."
+        reason = f"its rate card takes effect at {format_instant(min(later))} UTC"
+        error.advice = "Try again then."
+    else:
+        reason = UnpricedReason.NO_CARD.value
+        error.advice = (
+            "Check the names of the model and the provider, or publish a rate card for the model."
+        )
+    error.message = error.details = f"{name} has no price for {model}: {reason}."
+    error.args = (error.details,)
+    return error

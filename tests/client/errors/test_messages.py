@@ -43,7 +43,8 @@ async def test_insufficient_funds_error_states_the_amount(market: Market, tmp_pa
         with pytest.raises(errors.FundsHeld) as held:
             await client.payments.transfer(*accounts, 2)
         assert held.value.details == (
-            "The account payer.token has 0.002 TOKEN, but part of it is reserved by holds."
+            "The account payer.token does not have 0.002 TOKEN available, because holds reserve "
+            "too much of its balance."
         )
         assert held.value.message == (
             "The balance is too low for 0.002 TOKEN while other requests are in progress."
@@ -81,8 +82,9 @@ async def test_error_uses_the_cards_unit_for_an_unnamed_account(
         assert caught.value.message == "The balance is too low for 2000.00 TOKEN."
         async with client.holds.reserve(*accounts, 10, terms=terms, payee=market.payee) as hold:
             await hold.observe_usage("input=4")
-            with pytest.raises(errors.HoldExhausted, match=r"no more than 0\.008 TOKEN"):
+            with pytest.raises(errors.HoldExhausted, match=r"no more than 0\.01 TOKEN") as cut:
                 await hold.observe_usage("input=6")
+            assert cut.value.pinned == 8
 
 
 async def test_error_has_a_record_index_only_for_multi_record_envelopes(market: Market) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -296,6 +297,16 @@ async def test_more_lines_than_a_card_can_have_are_refused(market: Market) -> No
     shop = await CardSeller.open(market)
     with pytest.raises(errors.InvalidArgument, match="4,096"):
         await shop.publish([shop.line("m-small", "input", 1)] * 4_097)
+
+
+async def test_a_card_that_waits_says_when_it_starts(market: Market) -> None:
+    shop = await CardSeller.open(market)
+    lines = [shop.line("m-small", "input", 1)]
+    made = await market.client.cards.publish(market.unit, lines, signer=market.payee)
+    start_s = market.cluster.ledger.state.cards[made.id].effective_from_ns // 10**9
+    with pytest.raises(Unpriced) as raised:
+        await market.client.cards.current(market.payee, "m-small")
+    assert f"at {datetime.fromtimestamp(start_s, UTC):%Y-%m-%d %H:%M:%S}" in raised.value.message
 
 
 async def test_a_service_follows_price_changes(market: Market) -> None:
