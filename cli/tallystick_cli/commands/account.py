@@ -1,21 +1,22 @@
 """`tallystick account`: commands that open, inspect and manage accounts."""
 
+from itertools import product
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from tallystick.building.draft import build
-from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick.profile_files import find_key, find_profile
-from tallystick.texts.escaping import for_shell
+from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.text_files import write_text
 from tallystick_cli.support.address_book import AccountEntry, ReplaceOption, require_name
 from tallystick_cli.support.formatting import counted, join_names
 from tallystick_cli.support.options import Options, receipt_data, session
 from tallystick_cli.support.output import CommandFailed, Table, json_amounts, json_fields
 from tallystick_cli.support.session import Session, read_accounts
-from tallystick_cli.support.several_names import split_names
+from tallystick_cli.support.several_names import is_list, split_names
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Suspend, SuspendOperation
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
@@ -55,12 +56,20 @@ def open_account(
     units = split_names(unit, ())
     if name and len(units) > 1:
         raise InvalidArgument("Accounts in several units cannot share a --name.")
-    keys = [_key_of(owner, options.profile) for owner in owners] if owners else [options.key]
+    keys = [_key_of(owner, options, unit) for owner in owners] if owners else [options.key]
     if len(units) > 1:
         with session(options.profile, keys[0]) as opened:
             for each in units:  # so that a misspelt unit opens no account
                 opened.book.save_unit(each)
-    made = [_open(options.profile, key, each, name) for key in keys for each in units]
+    made: list[dict[str, Any]] = []
+    try:
+        for key, each in product(keys, units):
+            made.append(_open(options.profile, key, each, name))
+    except TallystickError:
+        if made:
+            note = f"Opened {join_names([each['name'] for each in made])}, and then stopped:"
+            typer.echo(for_terminal(note), err=True)
+        raise
     options.report(
         made[0] if len(made) == 1 else {"accounts": made},
         f"Opened {join_names([each['name'] for each in made])}.",
@@ -68,19 +77,23 @@ def open_account(
     )
 
 
-def _key_of(owner: str, profile: Path | None) -> Path:
+def _key_of(owner: str, options: Options, unit: str) -> Path:
     """Returns the path of an owner's key file, and raises if a profile exists but no key.
 
     Without any profile, the path is returned unchecked, and opening the session reports the error.
     """
-    key = find_key(owner, profile)
-    if not key.exists() and find_profile(profile):
-        raise ConfigurationError(
-            f"No key found for {owner}: {key} does not exist.",
-            advice=f"Register a new principal with `tallystick principal new {for_shell(owner)}`. "
-            "For an existing one, omit OWNER and pass its key with -k. An invited party accepts "
-            "its invitation, and opens its accounts itself.",
+    key = find_key(owner, options.profile)
+    if not key.exists() and find_profile(options.profile):
+        advice = (
+            f"Register a new principal with `tallystick principal new {for_shell(owner)}`. For an "
+            "existing one, omit OWNER and pass its key with -k. An invited party accepts its "
+            "invitation, and opens its accounts itself."
         )
+        if owner in options.book().units:
+            advice = f"{owner} is a unit. Separate several units with commas: --unit {unit},{owner}"
+        elif is_list(owner):
+            advice = "Separate several owners with spaces."
+        raise ConfigurationError(f"No key found for {owner}: {key} does not exist.", advice=advice)
     return key
 
 

@@ -508,7 +508,10 @@ def _session(options: Options, cited: int, *, of_payee: bool) -> Iterator[Sessio
         paid = opened.client.proofs.receipt(account, cited, quorum=2) if account else None
         return paid is not None and paid.timestamp_ns + CORRECTION_WINDOW_NS < time.time_ns()
 
-    with options.session(sends=True, owner=lambda *x: account_of(*x) is not None) as opened:
+    party = f"the {'payee' if of_payee else 'payer'} of record {cited}"
+    with options.session(
+        sends=True, owner=lambda *x: account_of(*x) is not None, party=party
+    ) as opened:
         try:
             yield opened
         except CorrectionTooLate as error:

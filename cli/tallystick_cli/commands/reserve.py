@@ -169,6 +169,11 @@ def reserve(
         raise InvalidArgument(
             "--card and --quote are mutually exclusive.", advice="Pass only one of them."
         )
+    if mandate and not (card or quote) and mandate != NO_ID.hex():
+        raise InvalidArgument(
+            "A hold under a mandate requires prices.",
+            advice="Add --card and --model, or --quote. `tallystick card list` shows the cards.",
+        )
     quoted = Quote.from_hex(quote) if quote else None
     with options.session(sends=True, owner=payee if mandate else payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)

@@ -20,9 +20,10 @@ app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tok
 
 _UNBOUNDED: Final = (
     "{0} has no ceiling, and its issuer cannot be replaced if its key is lost or stolen. Before "
-    "you use real money, upgrade to rules version 4. Then a quorum runs `tallystick unit ceiling "
-    "AMOUNT {0}`, and the issuer runs `tallystick unit allow-replacement {0}`."
+    "you use real money, {1}run `tallystick unit ceiling AMOUNT {0}` as a quorum of operators, and "
+    "`tallystick unit allow-replacement {0}` as the issuer."
 )
+_CONTROLS_FROM: Final = 4  # the first rules version with ceilings and replaceable issuers
 _DEFERRED: Final = (
     "Only netting members can pay or be paid in {0}. For each account, the issuer runs "
     "`tallystick netting admit`, and the owner `tallystick netting join`."
@@ -61,10 +62,13 @@ def new(
         )
         opened.book.units[symbol] = UnitEntry(created.id, exponent)
         opened.book.save()
+        version = try_read(lambda: opened.client.status().rules_version, 0)
+    upgrade = f"upgrade to rules version {_CONTROLS_FROM}, " if version < _CONTROLS_FROM else ""
+    note = _DEFERRED.format(symbol) if settled_in else _UNBOUNDED.format(symbol, upgrade)
     options.signed(
         created.receipt,
         f"Registered {symbol} with {counted(exponent, 'decimal')}.",
-        [("unit", created.hex), ("note", (_DEFERRED if settled_in else _UNBOUNDED).format(symbol))],
+        [("unit", created.hex), ("note", note)],
         symbol=symbol,
         unit=created.hex,
         exponent=exponent,

@@ -16,7 +16,11 @@ AUTO: Final = "auto"
 def choose_mandate(opened: Session, option: str, payer: AccountId) -> MandateId:
     """Returns the mandate that `--mandate` selects for a charge by the signer. "" selects none."""
     if option != AUTO:
-        return MandateId(parse_id("mandate", option) if option else NO_ID)
+        try:
+            return MandateId(parse_id("mandate", option) if option else NO_ID)
+        except InvalidArgument as error:
+            error.advice += f" For the only active mandate, pass `{AUTO}`, in lowercase."
+            raise
     payee, now_ns = opened.client.principal, opened.client.now_ns()
     active = [
         row

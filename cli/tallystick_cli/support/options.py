@@ -33,6 +33,8 @@ from tallystick_ledger.signing.keys import ExternalKey
 
 _REACHABLE_WITHIN_S = 10.0
 _GATEWAY_KEY: Final = "gateway/meter.key"
+_BY_SCOPE = "a key of scope"
+_PARTY = "the party that must sign the command"
 _NAMED_KEYS = 10
 _ANSWER_WITHIN_S: Final = 5.0
 # Matches the principal in a node's access-denied message.
@@ -104,11 +106,11 @@ class Options:
     as_json: JsonOption = False
 
     def session(
-        self, *, sends: bool = False, owner: str | Owns | None = None
+        self, *, sends: bool = False, owner: str | Owns | None = None, party: str = _PARTY
     ) -> AbstractContextManager[Session]:
         """Opens a session with these options. See the `session` function."""
         asks = {"yes": self.yes, "as_json": self.as_json}
-        return session(self.profile, self.key, sends=sends, owner=owner, **asks)
+        return session(self.profile, self.key, sends=sends, owner=owner, party=party, **asks)
 
     def book(self) -> AddressBook:
         """Loads the profile's address book without connecting to a node."""
@@ -156,6 +158,7 @@ def session(
     owner: str | Owns | None = None,
     yes: bool = False,
     as_json: bool = False,
+    party: str = _PARTY,
 ) -> Iterator[Session]:
     """Opens a client and the address book, and selects the signing key.
 
@@ -168,6 +171,7 @@ def session(
             None.
         yes: Whether to skip confirmation prompts.
         as_json: Whether to skip prompts and print only the result.
+        party: Whom the predicate `owner` matches, for the error if no key does.
 
     Raises:
         ConfigurationError: The profile, key or address book is missing or invalid.
@@ -183,7 +187,7 @@ def session(
             client.status(deadline_s=_REACHABLE_WITHIN_S)
         opened = Session(client, book, directory, asks=not (yes or as_json))
         signer = None if key or owner is None else _owners_key(opened, owner, sends=sends)
-        if signer is not None:
+        if signer is not None and not _signs_for(client, signer):
             client = stack.enter_context(Client.from_profile(profile, key=signer))
             if sends:
                 client.status(deadline_s=_REACHABLE_WITHIN_S)  # also fetches the ledger's time
@@ -201,8 +205,14 @@ def session(
             raise
         except AccessDenied as error:
             names = [held.name for held in keyring.local_keys(directory)]
+            listed = ", ".join(names[:_NAMED_KEYS])
             if key is None and names:
-                error.advice = f"Add -k NAME. Available keys: {', '.join(names[:_NAMED_KEYS])}."
+                error.advice = f"Add -k NAME. Available keys: {listed}."
+                # Without the right key, the default key was used, which the node then blames.
+                if sends and owner is not None and signer is None and _BY_SCOPE in error.details:
+                    party = f"the owner of {owner}" if isinstance(owner, str) else party
+                    error.details = f"This needs a key of {party}. None was found among: {listed}."
+                    error.advice = "Check the arguments and their order, or pass that key with -k."
             raise
 
 
@@ -268,16 +278,15 @@ def _open(profile: Path | None, key: Path | None) -> Client:
 
 
 def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | None:
-    """Returns the local key of the principal that owns the command's target, or None to use the
-    default key.
+    """Returns the local key of the principal that owns the command's target, or None if there
+    is none or the default key can make the read.
     """
     if isinstance(owner, str):
         account = opened.book.account(owner)
         if not sends and opened.fetch_account(account) is not None:
             return None  # the profile's key can already read the account
         owner = owner_matcher(account)
-    signer = _find_unlocked(opened, owner)
-    return None if signer is None or _signs_for(opened.client, signer) else signer
+    return _find_unlocked(opened, owner)
 
 
 def _find_unlocked(opened: Session, owns: Owns) -> Signer | None:

@@ -67,6 +67,7 @@ EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
     Cause.EXCHANGE: ("exchanged", "exchanged"),
     Cause.REPRICE: ("gave back", "got back"),
 }
+_STAYS_WITH_PAYER: Final = frozenset({Cause.RELEASE, Cause.EXPIRY, Cause.CHANNEL_CLOSE})
 
 _DEBIT: Final = ("debit_account", "payer_account", "pool_account")
 _CREDIT: Final = ("credit_account", "payee_account")
@@ -287,7 +288,10 @@ def record_phrase_to(account: AccountId, record: Record | Raw, names: Names) -> 
 def effect_phrase(effect: Effect, names: Names) -> Phrase:
     debit, credit = effect.debit_account, effect.credit_account
     amount = names.money(effect.amount, names.unit_of(debit, credit))
-    return Phrase(EFFECTS[effect.cause][0], amount, _from_to(debit, credit, names))
+    whom = _from_to(debit, credit, names)
+    if effect.cause in _STAYS_WITH_PAYER:
+        whom = f"back to {names.account(debit)}"
+    return Phrase(EFFECTS[effect.cause][0], amount, whom)
 
 
 def effect_phrase_for(

@@ -3,7 +3,9 @@
 Spaces cannot separate them, because an amount follows, and a name may be a number.
 """
 
-from collections.abc import Callable, Container, Sequence
+import re
+import unicodedata
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, TypeVar
 
 import typer
@@ -15,26 +17,59 @@ from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report
 
 _Target = TypeVar("_Target")
+# What people type instead of a comma, also on Chinese keyboards.
+_OTHER_SEPARATOR: Final = re.compile("[;\\uff0c\\uff1b\\u3001]")
 _ADVICE: Final = "Separate several names with commas and no spaces, as in a,b,c."
 
 
-def split_names(text: str, known: Container[str], amount: Sequence[str] = ()) -> list[str]:
+def split_names(text: str, known: Collection[str], amount: Sequence[str] = ()) -> list[str]:
     """Returns the distinct names in a comma-separated argument.
 
     `known` has the address book's names, which are not split even if they contain a comma. `amount`
     has the words after the argument, where a name ends up if the user separates names by spaces.
 
     Raises:
-        InvalidArgument: A name is empty, or one of the `known` names precedes the amount.
+        InvalidArgument: A name is empty, an unknown name has another separator than a comma, or one
+            of the `known` names precedes the amount.
     """
     names = [text] if text in known else [each.strip() for each in text.split(",")]
     if len(names) > 1 and not all(names):
         raise InvalidArgument(f"A name is missing in {text!r}.", advice=_ADVICE)
+    for name in filter(_OTHER_SEPARATOR.search, names):
+        if _folded(name) not in map(_folded, known):
+            listed = ",".join(filter(None, map(str.strip, _OTHER_SEPARATOR.split(text))))
+            raise InvalidArgument(
+                f"Unknown name: {name!r}.",
+                advice=f"Separate several names with ASCII commas: {listed}",
+            )
     # An amount may start with a number or with a unit's symbol, and either could also be a name.
     # Neither has lower-case letters, so only a word with such letters is taken for a stray name.
     if len(amount) > 1 and amount[0] in known and amount[0] != amount[0].upper():
         raise InvalidArgument(f"Invalid amount: {amount[0]} is a name.", advice=_ADVICE)
     return [*dict.fromkeys(names)]
+
+
+def is_list(text: str) -> bool:
+    """Whether the text has a comma, or a separator that is typed instead of one."""
+    return "," in text or _OTHER_SEPARATOR.search(text) is not None
+
+
+def _folded(text: str) -> str:
+    return unicodedata.normalize("NFKC", text).casefold()
+
+
+def warn_of_amount_list(names: Sequence[str], words: Sequence[str], amount: str) -> None:
+    """Says what each name gets, if the amount's `words` look like one amount for each name.
+
+    `amount` is the formatted amount as which the words were read.
+    """
+    typed = " ".join(words)
+    if len(names) > 1 and _folded(typed).count(",") == len(names) - 1:
+        warning = (
+            f"Warning: {typed} is one amount, so {join_names(names)} each get {amount}. For "
+            "different amounts, run the command once for each name."
+        )
+        typer.echo(for_terminal(warning), err=True)
 
 
 def report_each(

@@ -36,3 +36,31 @@ def test_only_the_unit_in_an_accounts_name_may_differ_in_case(tmp_path):
     for name in ("Ann.usd", "ann.MAIN", "ann.eur"):
         with pytest.raises(InvalidArgument):
             book.account(name)
+
+
+@pytest.mark.parametrize(
+    ("line", "party"),
+    [
+        ("refund {paid} 1 USD", "the payee of record {paid}"),
+        ("meter till shop --model m --usage input=1 --mandate auto", "the owner of shop"),
+    ],
+)
+@pytest.mark.usefixtures("market")
+def test_a_missing_key_is_blamed_instead_of_the_operators(run, tmp_path, line, party):
+    paid = run("transfer", "till", "shop", "2", "USD", "--json").json["receipt"]["sequence"]
+    (tmp_path / "keys/bob.key").unlink()
+    ran = run(*line.format(paid=paid).split())
+    assert f"This needs a key of {party.format(paid=paid)}." in ran.err
+    assert "OPERATE" not in ran.err
+
+
+@pytest.mark.usefixtures("market")
+def test_released_money_is_not_shown_as_going_to_the_payee(run):
+    hold = run("reserve", "till", "shop", "5", "USD", "--json").json["hold"]
+    number = run("release", hold, "--json").json["receipt"]["sequence"]
+    assert re.search(r"hold released 5.00 USD back to till", run("show", str(number)).out)
+
+
+@pytest.mark.usefixtures("market")
+def test_a_unit_under_older_rules_needs_an_upgrade_for_its_ceiling(run):
+    assert "upgrade to rules version 4" in run("unit", "new", "EUR", "--issuer", "alice").out

@@ -496,12 +496,10 @@ def test_operators_bound_and_replace_an_issuer(run: Run, cluster: FakeCluster) -
         done = run(*line.split())
         return done.out + done.err
 
-    for line in (
-        "principal new bank heir",
-        "unit new USD --issuer bank",
-        "account open heir --unit USD",
-    ):
-        said(line)
+    said("principal new bank heir")
+    note = said("unit new USD --issuer bank")
+    assert ("unit ceiling AMOUNT USD" in note, "upgrade" in note) == (True, False)
+    said("account open heir --unit USD")
     assert "The ceiling of USD is 10.00 USD" in by_two(run, "unit ceiling 10 USD")
     said("credit heir.usd 4 USD")
     assert "4.00 USD" in said("unit ceiling 10 USD -k third")

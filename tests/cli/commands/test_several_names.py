@@ -35,12 +35,51 @@ def test_each_name_gets_its_own_mandate_once(do):
         ("credit till, shop 5 USD", "with commas"),
         ("mandate give till bob,bbo 5 USD", "not a principal"),
         ("account open bob --unit USD,EUR", "not a unit"),
+        ("credit till\uff0cshop 5 USD", "ASCII commas: till,shop"),
+        ("mandate give till bob;alice 5 USD", "ASCII commas: bob,alice"),
+        ("meter till shop --model m --usage input=1 --mandate AUTO", "pass `auto`"),
+        ("reserve till shop 5 USD --mandate auto", "Add --card and --model"),
     ],
 )
 def test_one_wrong_name_changes_nothing(run, market, line, said):
     before = len(market.ledger.log)
     ran = run(*line.split())
     assert (ran.exit_code, said in ran.err, len(market.ledger.log)) == (2, True, before), ran.err
+
+
+@pytest.mark.parametrize(
+    ("line", "warning"),
+    [
+        ("credit till,shop 50,60 USD", "till and shop each get 50.60 USD"),
+        ("credit till,shop 50\uff0c60 USD", "till and shop each get 50.60 USD"),
+        ("mandate give till bob,alice 5,6 USD", "bob and alice each get 5.60 USD"),
+        ("credit till,shop 1,000,000 USD", ""),
+        ("credit till,shop 50.60 USD", ""),
+        ("credit till 50 USD", ""),
+    ],
+)
+@pytest.mark.usefixtures("market")
+def test_an_amount_with_a_part_for_each_name_is_explained(run, line, warning):
+    ran = run(*line.split(), "--json")
+    assert (ran.exit_code, "Warning" in ran.err) == (0, bool(warning)), ran.err
+    assert warning in ran.err
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [("bob --unit EUR USD", "--unit EUR,USD"), ("bob,alice --unit USD", "owners with spaces")],
+)
+@pytest.mark.usefixtures("market")
+def test_a_misplaced_separator_is_not_taken_for_a_new_owner(run, words, advice):
+    said = run("account", "open", *words.split()).err
+    assert (advice in said, "principal new" in said) == (True, False), said
+
+
+def test_accounts_that_were_opened_before_a_failure_are_named(do, run):
+    do("unit new EUR --issuer alice", "account open bob --unit EUR")
+    do("unit new DUE --issuer alice")
+    ran = run("account", "open", "bob", "--unit", "DUE,EUR")
+    assert (ran.exit_code, "Opened bob.due, and then stopped" in ran.err) == (2, True), ran.err
 
 
 def test_a_refusal_says_what_has_taken_effect(do, run):
