@@ -141,11 +141,17 @@ $(CORE_STAMP): $(TOOLS_STAMP) $(CORE_SOURCES)
 	@rm -f $(VENV)/.stamp-core-* && touch $@
 
 # An editable install, so this step does not depend on the core's build. Bytecode is compiled on
-# first import, since only a fifth of the installed code is used.
+# first import, since only a fifth of the installed code is used. Type checkers cannot run the
+# install's import hook, so a .pth file also lists the source folders.
 $(BUILD_STAMP): $(TOOLS_STAMP) pyproject.toml setup.py
 	@echo "==> Python packages (a minute the first time)"
 	@TALLYSTICK_CORE=no PYTHONWARNINGS=ignore $(BIN)/pip install --quiet --no-build-isolation \
 		--no-compile -c constraints.txt -e '.[node,cluster,loadtests,gateway,dev]'
+	@$(BIN)/python -c 'import pathlib, sysconfig, tomllib; \
+		project = tomllib.loads(pathlib.Path("pyproject.toml").read_text("utf-8")); \
+		folders = project["tool"]["setuptools"]["packages"]["find"]["where"]; \
+		listing = pathlib.Path(sysconfig.get_path("purelib"), "tallystick-sources.pth"); \
+		listing.write_text("".join(f"{pathlib.Path(x).resolve()}\n" for x in folders))'
 	@touch $@
 	@echo "==> installed: $$($(BIN)/tallystick --version)"
 

@@ -18,9 +18,10 @@ from tests.released.programs import RELEASES, ROOT, extract, package_folders
 
 # Imports the packages from the folders in its arguments. Only the compiled core is this checkout's.
 DESCRIBE = """
-import json, sys, tallystick_core
+import glob, json, sys, tallystick_core
 sys.meta_path = [each for each in sys.meta_path if "editable" not in repr(each).lower()]
-sys.path[:1] = sys.argv[1:]
+others = [each for each in sys.path[1:] if not glob.glob("tallystick*/__init__.py", root_dir=each)]
+sys.path[:] = sys.argv[1:] + others
 from tests.released.snapshot import describe
 print(json.dumps(describe()))
 """
