@@ -1,4 +1,4 @@
-"""The commands that `tallystick cluster up` prints lead to a payment and a verified receipt."""
+"""The step that `tallystick cluster up` suggests works, and so does the manual's first payment."""
 
 import shlex
 from pathlib import Path
@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from tests.cli.commands.command_line import Run, run
 from tests.cluster.user_directory import cluster_directory
+from tests.manual import FENCE, section
 
 from tallystick.profile import CLUSTER_DIRECTORY
 
@@ -13,14 +14,17 @@ __all__ = ["cluster_directory", "run"]  # a fixture
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
-def test_printed_commands_produce_a_verified_receipt(run: Run) -> None:
+def test_a_new_cluster_produces_a_verified_receipt(run: Run) -> None:
     started = run("cluster", "up", "--nodes", "1", "--timeout-s", "200")
     assert started.exit_code == 0, started.err
     assert "1 node is running in tallystick-cluster; node 1 leads." in started.out
-    lines = [line for line in started.out.splitlines() if line.startswith("  tallystick ")]
-    assert len(lines) <= 7
-    for line in lines:
-        ran = run(*shlex.split(line)[1:])
+    (step,) = (line for line in started.out.splitlines() if line.startswith("  tallystick "))
+    assert step.strip() in section("guides/nodes.md", "Create accounts and money")
+    assert "Before you use real money" in started.out
+    block = FENCE.search(section("operations/deploy.md", "A cluster on one machine"))[2]
+    payment = block.splitlines()[1:]
+    for line in (*payment[:-2], step, *payment[-2:]):
+        ran = run(*shlex.split(line, comments=True)[1:])
         assert ran.exit_code == 0, (line, ran.err)
     assert "12.50 USD" in ran.out
     assert ran.out.splitlines()[-1] == "Verified."

@@ -11,7 +11,6 @@ import pytest
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick_cli.command_table import entries, load
-from tallystick_cluster.commands.cluster import FIRST_PAYMENT
 
 pytestmark = pytest.mark.thorough
 
@@ -116,14 +115,6 @@ def test_advice_is_extracted_from_messages(tmp_path):
     source = tmp_path / "module.py"
     source.write_text('x = f"Run `tallystick a {b} --c`. Then: " "tallystick d --e. It is --f."')
     assert list(_advised(source)) == [["a", "VALUE", "--c"], ["d", "--e"]]
-
-
-def test_manual_matches_the_commands_printed_by_cluster_up(repository_root):
-    lines = (repository_root / "docs/operations/deploy.md").read_text(encoding="utf-8").splitlines()
-    commands = [line.partition("  #")[0].rstrip() for line in lines]
-    first = commands.index("tallystick cluster up") + 1
-    printed = [f"tallystick {step}" for step in FIRST_PAYMENT]
-    assert commands[first : first + len(printed)] == printed
 
 
 def test_documented_sdk_methods_exist(repository_root):

@@ -45,6 +45,9 @@ _UNRECORDED: Final = (
     "This restore could not be recorded in the backup, which would therefore still accept the log "
     "of old nodes. Keep backups off until their profile reaches a majority of restored nodes."
 )
+_KEYS_UNCHECKED = ("saved keys", "not checked: pass them with --keep")
+# Lines that no longer matter once the restore is approved.
+_FOR_CHECKS = (_KEYS_UNCHECKED, ("private keys", "none"))
 _LONG_COPY: Final = (
     "The nodes had not agreed on short logs, so 97 days are copied instead of `keep_days`. If all "
     "nodes that take part run 0.10.0 or later, you can interrupt this, and add --short-logs."
@@ -245,15 +248,18 @@ class _Report:
             describe_unread(surveyed, verified.unread_epochs, data, facts)
         valid = f"valid for {counted(len(kept), 'node')}: {', '.join(map(str, kept))}"
         if kept or not self._creates_nodes:  # creating a node checks its keys
-            facts.append(("saved keys", valid if kept else "not checked: pass them with --keep"))
+            facts.append(("saved keys", valid) if kept else _KEYS_UNCHECKED)
         if verified.history.newest.number < (number := verified.plan.facts.membership.number):
             facts.append(("warning", _LACKS_CHANGE.format(number)))
 
-    def _with_plan(self, verified: Verified, plan: Plan) -> tuple[dict[str, object], Lines]:
-        data, facts = describe_plan(plan)
+    def _with_plan(
+        self, verified: Verified, plan: Plan, *, is_brief: bool = False
+    ) -> tuple[dict[str, object], Lines]:
+        data, facts = describe_plan(plan, is_brief=is_brief)
         if plan.decision and (replaced := describe_replacement(verified.plan, plan)):
             facts.append(("replaces", replaced))
-        return self._data | data, self._facts + facts
+        found = [each for each in self._facts if not (is_brief and each in _FOR_CHECKS)]
+        return self._data | data, found + facts
 
     def _confirm_data_loss(self, verified: Verified, plan: Plan) -> None:
         """Asks the operator to confirm the data loss, unless `--yes` was given.
@@ -283,7 +289,8 @@ class _Report:
 
     def print(self, request: Request, outcome: Outcome) -> None:
         plan = outcome.plan
-        data, facts = self._with_plan(outcome.verified, plan)
+        is_brief = not request.is_check and plan.stage in {Stage.CREATING, Stage.CREATED}
+        data, facts = self._with_plan(outcome.verified, plan, is_brief=is_brief)
         if not request.is_check:
             data["needs_upgrade"] = plan.needs_proof or plan.has_earlier_proof
         facts += [("attested", f"by node {each}") for each in outcome.attested_by]

@@ -94,10 +94,14 @@ def _start(plan: Plan) -> str:
     return f"To start the ledger, run {name_nodes(plan.nodes.participants)}."
 
 
-def alternatives(plan: Plan) -> Iterator[str]:
-    """Yields what to do about nodes that are absent, or that nobody can create."""
+def alternatives(plan: Plan, *, is_brief: bool = False) -> Iterator[str]:
+    """Yields what to do about nodes that are absent, or that nobody can create.
+
+    With `is_brief`, the latter waits until the first node has been created.
+    """
     facts, absent = plan.facts, plan.nodes.absent
-    if any(may_be_absent(facts, {*absent, each}) for each in plan.uncreated):
+    awaited = () if is_brief and not plan.created else plan.uncreated
+    if any(may_be_absent(facts, {*absent, each}) for each in awaited):
         yield (
             "The ledger starts only once every node that takes part runs. If a node's keys are "
             "lost, or it was never installed, add --absent and its number to "

@@ -26,9 +26,12 @@ FORK_WARNING: Final = (
 )
 
 
-def describe_plan(plan: Plan) -> tuple[dict[str, object], Lines]:
-    """Returns a report's JSON fields and lines."""
-    data, lines = _describe_parties(plan)
+def describe_plan(plan: Plan, *, is_brief: bool = False) -> tuple[dict[str, object], Lines]:
+    """Returns a report's JSON fields and lines.
+
+    `is_brief` leaves out the lines about who could restore the backup, and how else.
+    """
+    data, lines = _describe_parties(plan, is_brief=is_brief)
     warnings = [*_risks(plan)]
     data["plan"] = {
         "stage": plan.stage.name.lower(),
@@ -43,9 +46,9 @@ def describe_plan(plan: Plan) -> tuple[dict[str, object], Lines]:
     if plan.decision:
         decided_at = moment(Restoration.parse(plan.decision.text).time_ns)
         lines.append(("decided at", f"{decided_at}, which must be after the nodes stopped"))
-        lines.append(("take part", name_nodes(plan.nodes.participants)))
+        lines += [] if is_brief else [("take part", name_nodes(plan.nodes.participants))]
         lines += [("absent", name_nodes(plan.nodes.absent))] if plan.nodes.absent else []
-        lines += [("note", each) for each in alternatives(plan)]
+        lines += [("note", each) for each in alternatives(plan, is_brief=is_brief)]
     return data, lines + [("warning", each) for each in warnings]
 
 
@@ -68,7 +71,7 @@ def describe_replacement(old: Plan, new: Plan) -> str:
     return "" if old.stage in {Stage.NO_PLAN, Stage.CREATED} else text
 
 
-def _describe_parties(plan: Plan) -> tuple[dict[str, object], Lines]:
+def _describe_parties(plan: Plan, *, is_brief: bool) -> tuple[dict[str, object], Lines]:
     facts, present = plan.facts, plan.facts.present
     operators = {
         principal.hex(): [key.hex() for key in keys]
@@ -91,7 +94,7 @@ def _describe_parties(plan: Plan) -> tuple[dict[str, object], Lines]:
     who += "" if plan.can_do_without_proof else ", and a release after 0.6.0"
     if count < len(members):
         who += f". Of {name_nodes(members)}, name each that does not take part with --absent"
-    lines = [("can restore", who), ("limit", _fatal_losses(facts, needed))]
+    lines = [] if is_brief else [("can restore", who), ("limit", _fatal_losses(facts, needed))]
     for principal, keys in operators.items():
         lines.append(("operator", f"{principal}, with the key {' or '.join(keys)}"))
     return data, lines

@@ -46,21 +46,14 @@ from tallystick_ledger.rules import DEFAULT
 from tallystick_node.admin.key_backup import (
     KEEP_DIRECTORY,
     back_up_keys,
-    backup_advice,
     key_backup_path,
 )
 
 app = typer.Typer(no_args_is_help=True, help="Start and stop a local cluster.")
 
-# Commands that lead from an empty ledger to a verifiable payment, which is record 7.
-FIRST_PAYMENT = (
-    "principal new alice bob",
-    "unit new USD --issuer alice",
-    "account open alice bob --unit USD",
-    "issue alice.usd 100 USD",
-    "transfer alice.usd bob.usd 12.50 USD",
-    "receipt alice.usd 7",
-    "verify 7.tlog-proof",
+_SAVE_KEYS = (
+    "Before you use real money, save secret copies off this machine: the key backup {keep}, the "
+    "rest of the profile with your operator key, and the ledger backup from `tallystick backup`."
 )
 _NODES = 3
 _Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
@@ -133,9 +126,9 @@ def up(
         table=report.table,
     ).print(as_json=as_json)
     if kept and not as_json:
-        typer.echo(backup_advice(where / KEEP_DIRECTORY))
+        typer.echo(_SAVE_KEYS.format(keep=where / KEEP_DIRECTORY))
     if not as_json:
-        typer.echo(f"\n{_next_steps(where, is_new=is_new)}")
+        typer.echo(_next_step(where, is_new=is_new))
 
 
 def _require_same(where: Path, option: str, wanted: int | None, there: float) -> None:
@@ -147,22 +140,22 @@ def _require_same(where: Path, option: str, wanted: int | None, there: float) ->
         )
 
 
-def _next_steps(where: Path, *, is_new: bool) -> str:
-    """Returns the suggested commands to print after the cluster has started.
+def _next_step(where: Path, *, is_new: bool) -> str:
+    """Returns the suggested command to print after the cluster has started.
 
-    They work exactly as printed, from the current directory.
+    It works exactly as printed, from the current directory.
     """
-    title, steps = ("To see the nodes' status:"), ["status"]
+    title, step = "To see the nodes' status:", "status"
     if (where / PLAN_FILE).exists():
-        title, steps = ("To set up the marketplace from its plan:"), ["marketplace set-up"]
+        title, step = "To set up the marketplace from its plan:", "marketplace set-up"
     elif is_new:
-        title, steps = "A first payment, and the receipt that proves it:", list(FIRST_PAYMENT)
+        title, step = "To register a bank, a customer and a seller:", "principal new bank acme shop"
     program = "tallystick" if shutil.which("tallystick") else shlex.quote(sys.argv[0])
-    lines = [f"{program} {step}" for step in steps]
+    lines = [f"{program} {step}"]
     found = find_profile()
     if found is None or found.parent.resolve() != where.resolve():
         lines.insert(0, f"export {PATH_VARIABLE}={shlex.quote(str(where.resolve()))}")
-    return "\n".join([title, "", *(f"  {line}" for line in lines)])
+    return "\n".join([title, *(f"  {line}" for line in lines)])
 
 
 def make_cluster(directory: Path, nodes: int, terms: GenesisParameters) -> ClusterLayout:
