@@ -150,7 +150,7 @@ def main() -> None:
 
     _reopen_standard_streams()
     if folders := commands.clock_folders(os.environ):
-        sys.path.insert(0, folders[0])
+        sys.path[:0] = folders
         sys.modules.pop("sitecustomize", None)
         import_module("sitecustomize")
         clock.source = time.time_ns

@@ -18,48 +18,30 @@ from tallystick_cluster import manage
 from tallystick_cluster.dev import console, demo_gateway, sample_clock
 from tallystick_cluster.dev import directory as place
 from tallystick_cluster.interrupts import interrupt_on_signals
-from tallystick_cluster.layout import HOST, free_addresses
+from tallystick_cluster.layout import CLUSTER_FILE, HOST, free_addresses
 from tallystick_cluster.port_reassignment import is_taken
 from tallystick_gateway import Route
-from tallystick_gateway.cli.shared import public_prices_notice
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Console
+from tallystick_ledger.ids import NS_PER_S
 
 app = typer.Typer(help="Start a local development ledger with a paid model.")
 
+# Longer than a rate card's notice period plus the gateway's margin for clock skew.
+_FIXTURE_BEHIND_NS: Final = 180 * NS_PER_S
+# With the default options, this fills at most 24 rows of 80 columns.
 _WORDS: Final = """\
-{model} answers at {base_url}, and {customer} pays for it: {prices} for a million tokens.
-{providers}
-curl {base_url}/chat/completions -N -H "Authorization: Bearer {api_key}" \\
-  -H "Content-Type: application/json" \\
-  -d '{{"model": "{model}", "stream": true, "messages": [{{"role": "user", "content": "Hello!"}}]}}'
-
-The same in Python, after `pip install openai`:
-
-{program}
-The end of each answer has its cost and the number of its receipt. In another terminal:
-
-tallystick bill {customer} -k {seller}{profile}
-tallystick receipt {customer}.{unit} NUMBER{profile}
-
+{model} answers at {base_url}, and {customer} pays for it.
+Public prices per million tokens: {prices}.
+{providers}The code {redemption_code} tops up {code_amount} {unit}.
 The console is at {console_url}. Each link logs in once:
-
 {links}
-The code {redemption_code} tops up {code_amount} {unit}.
-For the auditor's console, run: tallystick console audit -k {audit_key}{profile}
-
-Ctrl-C stops it. The ledger stays in {dir}."""
-PROGRAM: Final = """\
-from openai import OpenAI
-
-client = OpenAI(base_url="{base_url}", api_key="{api_key}")
-answer = client.chat.completions.create(
-    model="{model}", stream=True, messages=[{{"role": "user", "content": "Hello!"}}]
-)
-for part in answer:
-    print(part.choices[0].delta.content or "", end="", flush=True)
-print("\\n", part.tallystick)
-"""
+To make a paid call with {customer}'s API key, run this in another terminal:
+curl {base_url}/chat/completions \\
+  -H "Authorization: Bearer {api_key}" \\
+  -H "Content-Type: application/json" \\
+  -d '{{"model": "{model}", "messages": [{{"role": "user", "content": "Hello!"}}]}}'
+Ctrl-C stops it. The ledger stays in {directory}."""
 _Providers = Annotated[
     list[str] | None,
     typer.Option(
@@ -148,15 +130,15 @@ def dev(
     )
     others = [demo_gateway.SECOND_PROVIDER] if has_second else [*servers.providers]
     demo_gateway.ignore_database_variables()
+    behind_ns = sample_clock.take_offset()  # only the pytest fixture provides such a clock
+    if sample_traffic or (where / CLUSTER_FILE).exists():
+        behind_ns = None
 
     def ready(url: str) -> None:
         home, links, code = console.create_logins(there, settings, [*others, place.SHOP][0])
         facts = {"base_url": url, "api_key": there.api_key, "model": first}
         facts |= {"dir": str(where.resolve()), "console_url": home, "redemption_code": code}
-        words = _startup_message(
-            facts, links, sold[first], directory, others, has_second=has_second
-        )
-        words += public_prices_notice(settings)
+        words = _startup_message(facts, links, sold[first], where, others, has_second=has_second)
         typer.echo(json.dumps({**facts, "login_links": links}) if as_json else words)
 
     if not as_json:
@@ -165,11 +147,13 @@ def dev(
         with suppress(KeyboardInterrupt), interrupt_on_signals(), ExitStack() as stack:
             if sample_traffic and not had_samples:
                 sample_clock.write_sample_traffic(where)
-            there = stack.enter_context(place.running_ledger(where))
+            if behind_ns is not None:
+                behind_ns[0] = _FIXTURE_BEHIND_NS
+            there = stack.enter_context(place.running_ledger(where, with_funds=behind_ns is None))
             listen = f"{HOST}:{port}"
             listen = listen if port and not is_taken(listen) else free_addresses(1)[0]
             settings, demo = demo_gateway.set_up_gateway(
-                there, servers, sold, listen, has_second=has_second
+                there, servers, sold, listen, has_second=has_second, behind_ns=behind_ns
             )
             settings = console.with_options(settings, pages, there)
             asyncio.run(demo_gateway.serve(settings, demo, ready))
@@ -241,7 +225,7 @@ def _startup_message(
     facts: dict[str, str],
     links: dict[str, str],
     prices: dict[str, str],
-    directory: Path | None,
+    directory: Path,
     names: list[str],
     *,
     has_second: bool,
@@ -250,20 +234,14 @@ def _startup_message(
     choice = ""
     if names:
         listed = f"{place.SHOP}, and {names[0]} at twice the price"
-        choice = (
-            f"Providers: {listed if has_second else ', '.join(names)}. "
-            f'To choose one, add "provider": "{names[-1]}" to a request.\n'
-        )
+        choice = f"Providers: {listed if has_second else ', '.join(names)}.\n"
     return _WORDS.format(
         **facts,
         customer=place.CUSTOMER,
         providers=choice,
-        seller=names[0] if names and not has_second else place.SHOP,
         links="".join(f"{role:9} {url}\n" for role, url in links.items()),
         code_amount=console.CODE_USD,
-        audit_key=console.AUDIT_KEY,
         unit=place.UNIT,
         prices=", ".join(f"{meter} {price} {place.UNIT}" for meter, price in prices.items()),
-        program=PROGRAM.format(**facts),
-        profile="" if directory is None else f" -p {directory}",
+        directory=directory,
     )

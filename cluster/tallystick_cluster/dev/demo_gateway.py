@@ -1,7 +1,6 @@
 """The gateway, providers and demo model of `tallystick dev`.
 
-All prices are set on routes, so the gateway signs a quote for the customer. A rate card would take
-a minute to take effect.
+All prices are set on routes, so the gateway signs quotes until the seller's rate card takes effect.
 """
 
 import asyncio
@@ -13,17 +12,22 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Final
 
-from tallystick import Client
+from tallystick import AsyncClient, Client
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick.texts.settings_files import validate_settings
 from tallystick_cluster.dev import console
 from tallystick_cluster.dev.directory import CUSTOMER, SHOP, UNIT, DevMarket
-from tallystick_cluster.interrupts import ending_signals
+from tallystick_cluster.interrupts import ending_signals, run_interruptible
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, demo_model
+from tallystick_gateway.billing.amounts import AmountFormat
+from tallystick_gateway.hub.card_sync import CardSync
 from tallystick_gateway.hub.joining import join_hub, register_prices
+from tallystick_gateway.hub.registry import ProviderRegistry
+from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.setup import issue_api_key, note_account, open_gateway, register_names
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE
 from tallystick_gateway.store.providers import ProviderStore
@@ -69,11 +73,14 @@ def set_up_gateway(
     listen: str,
     *,
     has_second: bool = False,
+    behind_ns: memoryview | None = None,
 ) -> tuple[Settings, str]:
     """Sets up the gateway and its providers. Returns its settings, and the demo model's address if
     that is needed.
 
     `listen` is HOST:PORT. `has_second` adds a more expensive provider of the demo model.
+    `behind_ns` is the offset of a clock that was set back for a ledger without funds. The seller's
+    rate cards are then published first, and the clock returns to real time before any money moves.
     """
     demo = "" if servers.upstream or servers.providers else free_addresses(1)[0]
     url = f"http://{demo}/v1" if demo else servers.upstream
@@ -86,23 +93,12 @@ def set_up_gateway(
         }
         joining[SECOND_PROVIDER] = _routes(url, higher, running_usage=True)
     place.register_providers(tuple(joining))
-    shop = place.owner(SHOP)
     with place.client() as client:
-        if (place.gateway / FILE_NAME).exists():
-            changed = {"routes": routes, "listen": listen, "name": SHOP}
-            settings = Settings.load(place.gateway).model_copy(update=changed)
-            register_names(client, settings, shop)
-        else:
-            settings = open_gateway(
-                client,
-                place.gateway,
-                unit=UNIT,
-                owner=shop,
-                routes=routes,
-                profile=place.directory,
-                listen=listen,
-                name=SHOP,
-            )
+        settings = _load_or_open(place, client, routes, listen)
+        if behind_ns is not None:
+            run_interruptible(_publish_cards(settings))
+            behind_ns[0] = 0
+            place.set_up_parties()
         note_account(load_book(place.directory), settings)
         if settings.register_key is None:
             settings = settings.model_copy(update={"register_key": place.add_register_key(client)})
@@ -117,6 +113,42 @@ def set_up_gateway(
         with closing(Database(place.gateway)) as database:
             _set_providers(place, client, ProviderStore(database), joining)
     return settings.model_copy(update={"x402": True}), demo
+
+
+def _load_or_open(
+    place: DevMarket, client: Client, routes: dict[str, Route], listen: str
+) -> Settings:
+    """Returns the gateway's settings with these routes, after creating the gateway if needed."""
+    shop = place.owner(SHOP)
+    if (place.gateway / FILE_NAME).exists():
+        changed = {"routes": routes, "listen": listen, "name": SHOP}
+        settings = Settings.load(place.gateway).model_copy(update=changed)
+        register_names(client, settings, shop)
+        return settings
+    return open_gateway(
+        client,
+        place.gateway,
+        unit=UNIT,
+        owner=shop,
+        routes=routes,
+        profile=place.directory,
+        listen=listen,
+        name=SHOP,
+    )
+
+
+async def _publish_cards(settings: Settings) -> None:
+    """Publishes the seller's rate cards as the gateway does, so that it takes them for its own."""
+    key = settings.file(settings.key)
+    async with AsyncClient.from_profile(settings.profile, key=key) as client:
+        providers = await ProviderRegistry.open(client, settings)
+        catalog = Catalog(providers, settings, AmountFormat(client, UNIT))
+        await catalog.load(settings, ())
+        with closing(AsyncDatabase(Database(settings.directory), is_shared=False)) as database:
+            for provider in providers:
+                if provider.quotes is not None:
+                    cards = CardSync(client, database, provider.quotes, provider.payee.account)
+                    await cards.run(settings.publish_prices, is_long=False, publishes=True)
 
 
 def _routes(url: str, prices: Prices, **settings: object) -> dict[str, Route]:

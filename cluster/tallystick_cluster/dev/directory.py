@@ -13,7 +13,7 @@ import json
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -130,14 +130,22 @@ class DevMarket:
             with session(self.directory, sends=True) as opened:
                 apply_plan(opened, Plan({}, {}, names, (), {}), plan)
 
+    def set_up_parties(self, *, with_funds: bool = True) -> None:
+        """Registers the unit, the seller and the customer, unless an earlier start has."""
+        plan = _PLAN if with_funds else replace(_PLAN, budgets={})
+        with session(self.directory, sends=True) as opened:
+            apply_plan(opened, plan, self.directory / PLAN_FILE)
+
     def load_state(self) -> dict[str, Any]:
         path = self.notes
         return dict(read_json(path)) if path.exists() else {}
 
 
 @contextmanager
-def running_ledger(directory: Path) -> Iterator[DevMarket]:
+def running_ledger(directory: Path, *, with_funds: bool = True) -> Iterator[DevMarket]:
     """Starts the development ledger, creating it if needed, and stops it on exit.
+
+    Without `with_funds`, the customer gets no money until `DevMarket.set_up_parties` is called.
 
     Raises:
         ConfigurationError: The directory holds a foreign or incomplete ledger, or is in use.
@@ -153,8 +161,7 @@ def running_ledger(directory: Path) -> Iterator[DevMarket]:
         layout = _layout(place)
         try:
             manage.start_all(layout)
-            with session(directory, sends=True) as opened:
-                apply_plan(opened, _PLAN, directory / PLAN_FILE)
+            place.set_up_parties(with_funds=with_funds)
             yield place
         finally:
             # reopen the layout: nodes may have been added
