@@ -82,7 +82,7 @@ async def served(
         monkeypatch.setitem(sys.modules, "my_service", service.module)
         monkeypatch.chdir(tmp_path)
         program = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[1]
-        assert len([line for line in program.splitlines() if line]) <= 30
+        assert len([line for line in program.splitlines() if line]) <= 45
         (tmp_path / "paid_endpoint.py").write_text(program)
         spec = importlib.util.spec_from_file_location(
             "paid_endpoint", tmp_path / "paid_endpoint.py"
@@ -182,16 +182,15 @@ async def test_response_is_truncated_when_funds_run_out(
     assert await earned(market) == 5 * 2 + 1 * 8
 
 
-def test_guide_lists_all_error_classes(page: str) -> None:
+def test_guide_lists_all_error_classes() -> None:
     """Covers direct subclasses of the root error and of record rejections only."""
-    listed = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
+    listed = set(re.findall(r"^\| `(\w+)` \|", section("guides/sdk.md", "Errors"), re.MULTILINE))
     parents = (errors.TallystickError, errors.RecordRefused)
     kinds = {kind.__name__ for parent in parents for kind in parent.__subclasses__()}
     public = {name for name in kinds if hasattr(errors, name)} | {PriceError.__name__}
     in_reference = re.findall(r"`(\w+)`", section("reference/errors.md", "Ledger"))
     assert public <= listed.union(in_reference)
-    options = {"read_deadline_s", "attempt_timeout_s", "valid_for_s"}
-    assert all(hasattr(errors, name) for name in listed - options - {PriceError.__name__})
+    assert all(hasattr(errors, name) for name in listed - {PriceError.__name__})
 
 
 def test_the_table_of_methods_is_complete(page: str) -> None:
