@@ -1,6 +1,7 @@
 """The definition of a bill: who has paid for a sale, and what a period's sales add up to.
 
-`tallystick bill`, invoices and the console take every figure from here. Nothing here does I/O.
+`tallystick bill` and the console's summaries take their figures from here. Invoices and the books
+use only `classify_payer`. Nothing here does I/O.
 
 The cache books a sale as one row for each paying account (`cache/_booking.py`). A row has the
 customer, who placed the hold, and the *counterparty*, whose account paid. It does not say whether
