@@ -1,6 +1,8 @@
 """Reads the manual, for the tests that follow it."""
 
 import re
+import runpy
+import tempfile
 from pathlib import Path
 
 DOCS = Path(__file__).parents[1] / "docs"
@@ -22,3 +24,10 @@ def save_programs(page: str, directory: Path) -> None:
     text = (DOCS / page).read_text(encoding="utf-8")
     for name, program in re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", text, re.DOTALL):
         (directory / name).write_text(program)
+
+
+def run_program(program: str, **names: object) -> dict:
+    """Runs a program's text with these further global names, and returns its globals."""
+    with tempfile.TemporaryDirectory() as folder:
+        (path := Path(folder, "example.py")).write_text(program, encoding="utf-8")
+        return runpy.run_path(str(path), names)

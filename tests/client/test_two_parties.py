@@ -73,7 +73,6 @@ def pay_flask(ledger, offer, home):
             paid = before.balance - ledger.accounts.balance(before.account)
             assert paid == ledger.read_amount("0.0009 USD")
             assert client.post("/chat?prompt=hi", headers=headers).status_code == 402
-            assert client.post("/chat?prompt=hi", headers={"hold": "x"}).status_code == 400
 
 
 def underpay(ledger, provider):

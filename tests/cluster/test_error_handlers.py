@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 from fastapi.testclient import TestClient
-from tests.manual import FENCE, section
+from tests.manual import FENCE, run_program, section
 
 import tallystick as ts
 from tallystick_cluster import manage, testing
@@ -58,8 +58,7 @@ class Scene:
         service.customer_of, service.shop = lambda _: self.customer, self.shop.signer
         self._monkeypatch.setitem(sys.modules, "my_service", service)
         program = FENCE.search(GUIDE)[2].replace("my-cluster", str(self.ledger.directory))
-        self.example = {}
-        exec(program, self.example)
+        self.example = run_program(program)
         holds = self.example["ledger"].holds
         reserve = holds.reserve
         self._monkeypatch.setattr(
@@ -92,7 +91,7 @@ def handle_as_in_tutorial(payment):
     (attempt,) = block.body
     attempt.body, lines = ast.parse("payment()").body, []
     names = {"payment": payment, "print": lambda *words: lines.append(" ".join(words))}
-    exec(ast.unparse(ast.Module([imports, attempt], [])), names)
+    run_program(ast.unparse(ast.Module([imports, attempt], [])), **names)
     return lines
 
 
@@ -213,7 +212,7 @@ def test_the_tutorials_program_prints_what_the_page_says(ledger):
         payee = shop.accounts.open("USD").hex
     program = FENCE.search(TUTORIAL)[2].replace("tallystick-cluster", str(ledger.directory))
     lines = []
-    exec(program.replace("earnings", payee), {"print": lambda *x: lines.append(" ".join(x))})
+    run_program(program.replace("earnings", payee), print=lambda *x: lines.append(" ".join(x)))
     assert f"`{lines[0]}`" in TUTORIAL
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.earlier_clock import earlier_clock
-from tests.manual import FENCE, section
+from tests.manual import FENCE, run_program, section
 
 from tallystick import Client, HistoryFilter, InvalidArgument, Kind, Usage
 from tallystick_cluster import testing
@@ -37,9 +37,7 @@ def ledger(tmp_path_factory):
 def run_test_of_guide(name, ledger):
     programs = FENCE.findall(section("guides/sdk.md", "Local development"))
     (program,) = (text for _, text in programs if f"def {name}(" in text)
-    names = {}
-    exec(program, names)
-    names[name](ledger)
+    run_program(program)[name](ledger)
 
 
 def test_the_manual_charges_a_new_customer_by_the_rate_card(ledger):

@@ -98,7 +98,7 @@ FOLDER_LAYERS: Final = {
         object_store epochs archive backups salvage app process __main__
     """,
     "tallystick_admin": "* cross_ledger_audit providers restore commands",
-    "tallystick_cluster": "* dev shop commands admin_plugin",
+    "tallystick_cluster": "* dev testing shop commands admin_plugin",
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """
         * distance drivers session concurrency report history growth swarm run rate_sweep baselines
@@ -236,7 +236,7 @@ def money_without_floats(source: Source) -> Iterator[Finding]:
 
 def no_assert(source: Source) -> Iterator[Finding]:
     """No `assert`, because `python -O` removes it. Required checks must raise."""
-    if not source.is_python or source.is_test:
+    if not source.is_python or source.is_test or matches(source.path, ("docs/examples/*/test_*",)):
         return
     for node in source.nodes():
         if isinstance(node, ast.Assert):

@@ -482,7 +482,7 @@ def _missing_card_error(
     starts = [row.effective_from_ns for row in rows if row.is_published]
     if later := [each for each in starts if each > at_ns]:
         reason = f"its rate card takes effect at {format_instant(min(later))} UTC"
-        error.advice = "Try again then."
+        error.advice = f"Try again when {reason}."
     else:
         reason = UnpricedReason.NO_CARD.value
         error.advice = (
