@@ -43,7 +43,7 @@ def offer(
         meter = bob.names.register(NameKind.METER, "tokens").id
         line = Price(CardId(bytes(16)), model, meter, 10**15)
         card = bob.cards.publish(
-            UnitId(bytes.fromhex(unit["unit"])), [line], effective_in_s=0.01
+            UnitId(bytes.fromhex(unit["unit"])), [line], effective_in_s=1e-6
         ).id
     return Offer(card, model, meter)
 
