@@ -335,8 +335,8 @@ def _health_problems(details: HealthDetails) -> Iterator[str]:
         room_mib = details.old_log.deletion_bytes >> 20 if details.old_log else 0
         room = f", of which {room_mib:,} MiB are set aside for deleting old log" if room_mib else ""
         yield f"has {state}: {details.disk_free_bytes >> 20:,} MiB are free{room}"
-    if details.disk_full and details.old_log is None:
-        yield "reports no [archive] section, and so keeps its whole log. Enlarge the disk"
+        if details.disk_full and details.old_log is None:
+            yield "reports no [archive] section, and so keeps its whole log. Enlarge the disk"
     is_filling = details.disk_low or (details.capacity and details.capacity.disk_filling)
     if is_filling and details.old_log and details.old_log.not_deleting:
         yield f"deletes no old log: {details.old_log.not_deleting}"

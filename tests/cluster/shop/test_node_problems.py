@@ -38,6 +38,7 @@ def find(shop, log_days=0, quotas=(), **details):
     [
         ({"certificate_left_s": 59 * DAY_S}, "tallystick authority renew"),
         ({"disk_low": True}, "only 0 MiB free"),
+        ({"disk_low": True, "disk_full": True}, "only 0 MiB free"),
         ({"alarms": ["slow_disk"]}, "alarm slow_disk"),
         ({"alarms": ["clock_leap"], "log_days": -367}, "lead_with_any_clock"),
         ({"alarms": ["clock_leap", "wrong_clock"]}, "noticed a wrong clock"),
