@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tarfile
 import tomllib
+import venv
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
@@ -116,6 +117,22 @@ def test_wheel_with_the_core_is_for_this_platform_and_all_later_pythons(
 
 def test_wheel_without_the_core_is_for_any_platform(wheels: dict[str, str]) -> None:
     assert wheels["plain"].endswith("-py3-none-any.whl")
+
+
+def test_mypy_finds_the_types_of_an_installed_wheel(plain: zipfile.ZipFile, tmp_path: Path) -> None:
+    venv.create(tmp_path / "environment", symlinks=True)
+    (packages,) = tmp_path.glob("environment/lib/*/site-packages")
+    plain.extractall(packages)
+    program = "import tallystick_cluster.testing as t; reveal_type(t.DevLedger.new_customer)"
+    program += "; import tallystick; reveal_type(tallystick.Usage({'input': 1})['input'])"
+    python = tmp_path / "environment/bin/python"
+    command = [sys.executable, "-m", "mypy", "--strict", "--python-executable", python]
+    ran = subprocess.run(
+        [*command, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert ran.returncode == 0, ran.stdout
+    assert "principals.Customer" in ran.stdout
+    assert 'int"' in ran.stdout
 
 
 @pytest.mark.parametrize(("core", "warnings"), [("", 1), ("no", 0)])

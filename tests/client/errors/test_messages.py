@@ -8,7 +8,7 @@ from tests.client.fake_node import Manner
 from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import CardSeller, small_card
 
-from tallystick import AsyncClient, errors
+from tallystick import AsyncClient, Overrun, errors
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_ledger.records import Transfer
 
@@ -85,6 +85,16 @@ async def test_error_uses_the_cards_unit_for_an_unnamed_account(
             with pytest.raises(errors.HoldExhausted, match=r"no more than 0\.01 TOKEN") as cut:
                 await hold.observe_usage("input=6")
             assert cut.value.pinned == 8
+
+
+async def test_an_exhausted_hold_counts_its_debt_limit_as_covered(market: Market) -> None:
+    listed = await market.client.cards.read(await small_card(await CardSeller.open(market)))
+    terms = listed.terms("m-small", overrun=Overrun.DEBT, debt_limit=5)
+    accounts = (market.payer_account, market.payee_account)
+    async with market.client.holds.reserve(*accounts, 10, terms=terms, payee=market.payee) as hold:
+        with pytest.raises(errors.HoldExhausted) as cut:
+            await hold.observe_usage("input=8")  # costs 16
+    assert (cut.value.message, cut.value.pinned) == ("The hold covers no more than 15.", 0)
 
 
 async def test_error_has_a_record_index_only_for_multi_record_envelopes(market: Market) -> None:
