@@ -52,6 +52,8 @@ def test_three_nodes_pay_are_restored_and_take_a_load_test(tmp_path):
         try:
             check_page(newcomer, NODES, "Earned: 13.75 USD", "2 of 3 voters taking part")
             restored = check_page(newcomer, BACKUP, "The backup is complete up to record")
+            (step,) = re.findall(r"To create the nodes, run `(.*?)`", restored)
+            assert step.split() in map(str.split, shell_commands((DOCS / BACKUP).read_text()))
             assert "Earned: 15.00 USD" in restored  # after the backup, and so discarded
             assert restored.endswith("earnings can spend 13.75 USD.\n")
             check_page(newcomer, LOAD_TEST, "all 160 balances match the acknowledged transfers")

@@ -1,14 +1,14 @@
 """`tallystick restore`: verifies a backup and rebuilds nodes from it."""
 
 import sys
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.profile import find_key
+from tallystick.profile import CLUSTER_FILE, find_key, find_profile
 from tallystick.texts.escaping import for_terminal
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_start import describe_trust
@@ -31,9 +31,10 @@ from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
 from tallystick_cli.support.progress import progress
 from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.peers.identity import DATABASE_DIRECTORY, RESTORED_FILE
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, RESTORED_FILE
 from tallystick_node.salvage.survey import Start
 
 _USED_DECISION: Final = (
@@ -351,6 +352,18 @@ def _describe_data_loss(verified: Verified) -> tuple[dict[str, object], Lines]:
 
 
 def _describe_state(request: Request, outcome: Outcome) -> str:
+    backup = outcome.verified.surveyed.backup
+    cluster = None if request.is_rehearsal else _find_cluster(request.profile, backup.genesis)
     if request.signs:
-        return advice.after_signing(outcome.verified.plan, outcome.plan)
-    return f"{describe_extent(outcome.verified.surveyed.backup)}. {advice.summary(outcome.plan)}"
+        return advice.after_signing(outcome.verified.plan, outcome.plan, cluster)
+    return f"{describe_extent(backup)}. {advice.summary(outcome.plan, cluster)}"
+
+
+def _find_cluster(profile: Path | None, genesis: Genesis) -> Path | None:
+    """Returns the profile's directory, if it is a local cluster of this ledger."""
+    with suppress(ConfigurationError, OSError):  # a restore needs no profile
+        found = find_profile(profile)
+        if found and found.with_name(CLUSTER_FILE).exists():
+            is_same = found.with_name(GENESIS_FILE).read_bytes() == genesis.encode()
+            return found.parent if is_same else None
+    return None

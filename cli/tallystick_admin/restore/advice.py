@@ -48,25 +48,29 @@ def _can_attest(plan: Plan) -> frozenset[int]:
     return plan.facts.membership.voters - plan.nodes.absent - plan.attested
 
 
-def summary(plan: Plan) -> str:
-    """Returns how far a plan has come, and who must do what next."""
+def summary(plan: Plan, cluster: Path | None = None) -> str:
+    """Returns how far a plan has come, and who must do what next. See `next_step`."""
     if plan.decision is None:
         return f"Nothing was restored. {next_step(plan)}"
     if plan.stage in {Stage.SIGNING, Stage.ATTESTING}:
         return f"{_describe_missing(plan)}. {next_step(plan)}"
     last = plan.facts.end.last_sequence
-    return f"Restore approved: the ledger continues after record {last:,}. {next_step(plan)}"
+    step = next_step(plan, cluster)
+    return f"Restore approved: the ledger continues after record {last:,}. {step}"
 
 
-def after_signing(found: Plan, signed: Plan) -> str:
+def after_signing(found: Plan, signed: Plan, cluster: Path | None = None) -> str:
     """Like `summary`, but tells a late signer that the plan was approved before."""
     if found.stage is Stage.CREATING and found.decisions[-1].text == signed.decisions[-1].text:
-        return f"The restore is already approved. {next_step(signed)} {_restore_again(signed)}"
-    return summary(signed)
+        return (
+            f"The restore is already approved. {next_step(signed, cluster)} "
+            f"{_restore_again(signed)}"
+        )
+    return summary(signed, cluster)
 
 
-def next_step(plan: Plan) -> str:
-    """Returns who must do what next."""
+def next_step(plan: Plan, cluster: Path | None = None) -> str:
+    """Returns who must do what next. `cluster` is the directory of a local cluster, if any."""
     decide = _decide_command(plan.facts.location, plan.nodes.absent)
     match plan.stage:
         case Stage.NO_PLAN:
@@ -82,12 +86,21 @@ def next_step(plan: Plan) -> str:
                 "the file that results."
             )
         case Stage.CREATING:
-            return (
-                f"Unless that was done elsewhere, each owner creates its node, {_WITH_FILE}: "
-                f"{_create_commands(plan, plan.uncreated)}. {_start(plan)}"
-            )
+            return _create_nodes(plan, cluster)
         case Stage.CREATED:
             return _start(plan)
+
+
+def _create_nodes(plan: Plan, cluster: Path | None) -> str:
+    if cluster is not None:
+        nodes = (str(cluster / f"node-{each}") for each in sorted(plan.uncreated))
+        command = shlex.join(["tallystick", "restore", plan.facts.location, *nodes])
+        return f"To create the nodes, run `{command}`."
+    step = (
+        f"Unless that was done elsewhere, each owner creates its node, {_WITH_FILE}: "
+        f"{_create_commands(plan, plan.uncreated)}."
+    )
+    return f"{step} {_start(plan)}" if plan.created else step
 
 
 def _start(plan: Plan) -> str:

@@ -46,7 +46,7 @@ def describe_plan(plan: Plan, *, is_brief: bool = False) -> tuple[dict[str, obje
     if plan.decision:
         decided_at = moment(Restoration.parse(plan.decision.text).time_ns)
         lines.append(("decided at", f"{decided_at}, which must be after the nodes stopped"))
-        lines += [] if is_brief else [("take part", name_nodes(plan.nodes.participants))]
+        lines.append(("take part", name_nodes(plan.nodes.participants)))
         lines += [("absent", name_nodes(plan.nodes.absent))] if plan.nodes.absent else []
         lines += [("note", each) for each in alternatives(plan, is_brief=is_brief)]
     return data, lines + [("warning", each) for each in warnings]

@@ -128,7 +128,7 @@ def up(
     if kept and not as_json:
         typer.echo(_SAVE_KEYS.format(keep=where / KEEP_DIRECTORY))
     if not as_json:
-        typer.echo(_next_step(where, is_new=is_new))
+        typer.echo(_next_steps(where, is_new=is_new))
 
 
 def _require_same(where: Path, option: str, wanted: int | None, there: float) -> None:
@@ -140,7 +140,7 @@ def _require_same(where: Path, option: str, wanted: int | None, there: float) ->
         )
 
 
-def _next_step(where: Path, *, is_new: bool) -> str:
+def _next_steps(where: Path, *, is_new: bool) -> str:
     """Returns the suggested command to print after the cluster has started.
 
     It works exactly as printed, from the current directory.

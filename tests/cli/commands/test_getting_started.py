@@ -6,7 +6,7 @@ import pytest
 from tests.cli.commands.command_line import Run, cluster, run
 from tests.client.fake_node import FakeCluster
 
-from tallystick_cluster.commands.cluster import _next_step
+from tallystick_cluster.commands.cluster import _next_steps
 
 pytestmark = pytest.mark.thorough
 
@@ -59,11 +59,11 @@ def test_suggested_next_step_depend_on_the_directory(
     for place in (here, elsewhere):
         place.mkdir()
         (place / "tallystick.toml").touch()
-    assert "export" not in _next_step(here, is_new=True)
-    assert f"  export TALLYSTICK_PROFILE='{tmp_path}/my cluster'" in _next_step(
+    assert "export" not in _next_steps(here, is_new=True)
+    assert f"  export TALLYSTICK_PROFILE='{tmp_path}/my cluster'" in _next_steps(
         elsewhere, is_new=True
     )
     (tmp_path / "tallystick.toml").touch()  # commands would use this one instead
-    assert "export TALLYSTICK_PROFILE=" in _next_step(here, is_new=False)
+    assert "export TALLYSTICK_PROFILE=" in _next_steps(here, is_new=False)
     (here / "marketplace.toml").touch()
-    assert _next_step(here, is_new=True).endswith("tallystick marketplace set-up")
+    assert _next_steps(here, is_new=True).endswith("tallystick marketplace set-up")
