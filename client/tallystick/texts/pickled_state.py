@@ -1,10 +1,12 @@
 """Restores dataclasses from the pickles of earlier releases, which lack the newer fields."""
 
 from dataclasses import MISSING, fields
-from typing import Any
+from typing import Any, TypeAlias
+
+_State: TypeAlias = list[Any] | tuple[None, dict[str, Any]]
 
 
-def restore_with_defaults(instance: Any, state: list[Any] | tuple[None, dict[str, Any]]) -> None:  # noqa: ANN401 - any dataclass
+def restore_with_defaults(instance: Any, state: _State) -> None:  # noqa: ANN401 - any dataclass
     """Serves as the `__setstate__` of a dataclass with slots. A missing field gets its default.
 
     The state of a frozen class is a list of its fields' values, so new fields must come last.
