@@ -121,7 +121,7 @@ class Entry:
     """Money that `payer` gave `payee`. A correction has its payment's kind, and is negative."""
 
     at_ns: int
-    kind: str  # "charge", "transfer" or "other"
+    kind: str  # "charge", "transfer", "paid" or "other"
     payer: str
     payee: str
     amount: int
@@ -137,6 +137,7 @@ class Accountant:
     def __init__(self):
         self.now_ns = 0
         self.entries, self.calls, self.grants = [], [], []
+        self.credit_limits = Counter()
 
     def move(self, payer, payee, amount, kind="other", call=None, grant=None):
         self.entries.append(Entry(self.now_ns, kind, payer, payee, amount, call, grant))
@@ -145,11 +146,21 @@ class Accountant:
         entries = (each for each in self.entries if each.at_ns < before_ns)
         return sum(x.amount * ((x.payee == account) - (x.payer == account)) for x in entries)
 
+    def to_invoice(self, customer, period, *, is_on_credit):
+        """The net usage of a customer on credit, or else its top-ups less its returns.
+
+        Top-ups and returns are the entries of the kind "paid". Codes were invoiced when sold.
+        """
+        kind = "charge" if is_on_credit else "paid"
+        entries = [x for x in self.entries if x.at_ns in period and x.kind == kind]
+        received = sum(x.amount * ((x.payee == customer) - (x.payer == customer)) for x in entries)
+        return -received if is_on_credit else received
+
     def held(self, account):
         return sum(call.held[account] for call in self.calls)
 
     def available(self, account):
-        return self.balance(account) - self.held(account)
+        return self.balance(account) + self.credit_limits[account] - self.held(account)
 
     def advance_to(self, now_ns):
         self.now_ns = now_ns

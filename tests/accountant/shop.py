@@ -2,14 +2,16 @@
 
 import json
 import os
+import re
 import subprocess
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing, contextmanager
 from decimal import Decimal
 from itertools import count
+from unittest import mock
 
 import httpx
-from tests.accountant.ledger import DAY_S, USD
+from tests.accountant.ledger import DAY_S, USD, Profile, running_node
 from tests.accountant.market import PLENTY, Market
 from tests.accountant.model import MILLION, Accountant, Call, owner
 from tests.apps.console.browsing import Visitor, steps
@@ -21,6 +23,7 @@ from tallystick_gateway import ApiKeys, Route, Settings
 from tallystick_gateway.customers.lookup import Lookup
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.providers import ProviderStore
+from tallystick_proto.clock import PROCESS_CLOCK
 
 SALES, FLOAT = "shop.usd-gateway", "float.usd-top-ups"
 PRICES = {"input": 1_234_567_891_234, "output": 9_876_543_219_876}
@@ -35,7 +38,8 @@ def decimal(amount):
 class AccountedShop(Market):
     """`payments` has each top-up and debit, as the gateway lists them, with its entry."""
 
-    def __init__(self, profile, stack):
+    def __init__(self, profile, stack, *, has_float=True):
+        self.has_float = has_float
         self.profile, self.books, self.months = profile, Accountant(), []
         self.node, self.client, self.zone = profile.node, profile.client, "UTC"
         self.ids, self.key = profile.ids, profile.key
@@ -44,7 +48,7 @@ class AccountedShop(Market):
         self.model.ignores_cap = True
         profile.open_accounts(_SELLERS)
         directory = self._set_up_gateway()
-        for account in (*_SELLERS, FLOAT, SALES):
+        for account in (*_SELLERS, SALES, *[FLOAT] * has_float):
             self.top_up(account)
         keys = ApiKeys(directory)
         stack.enter_context(closing(keys.database))
@@ -59,7 +63,8 @@ class AccountedShop(Market):
         offer = f"--upstream {self.model.url} --model flat --price {prices} --unit USD"
         options = f"--commission {COMMISSION_PERCENT} --listen 127.0.0.1:0 --console"
         self.command(f"gateway init {offer} {options} -k shop")
-        self.command(f"top-up init --daily '{decimal(PLENTY)} USD' -k float")
+        if self.has_float:
+            self.command(f"top-up init --daily '{decimal(PLENTY)} USD' -k float")
         directory, key = self.profile.directory / "gateway", SigningKey(os.urandom(32))
         self.client.keys.add(key, Scope.REGISTER)
         write_key_file(directory / "register.key", KeyFile(key, self.client.principal))
@@ -71,7 +76,8 @@ class AccountedShop(Market):
         )
         settings = Settings.load(directory)
         self.ids[SALES] = bytes.fromhex(settings.account)
-        self.ids[FLOAT] = bytes.fromhex(settings.top_up.account)
+        if self.has_float:
+            self.ids[FLOAT] = bytes.fromhex(settings.top_up.account)
         return directory
 
     def command(self, line):
@@ -121,20 +127,39 @@ class AccountedShop(Market):
 
     def _note_payment(self, kind, payer, payee, amount):
         self.books.advance_to(time.time_ns())
-        self.books.move(payer, payee, amount)
+        self.books.move(payer, payee, amount, "other" if kind == "code" else "paid")
         self.payments.append((kind, self.books.entries[-1]))
 
     def credit(self, customer):
         amount, name = self.rng.randrange(500 * USD, 900 * USD), str(next(self._numbers))
+        if not self.has_float:
+            self.client.units.issue("USD", self.ids[customer], amount, signer=self.node.bank)
+            self._note_payment("top_up", "bank", customer, amount)
+            return
         payment = {"source": "bank", "payment_id": name, "amount": decimal(amount)}
         self.request("/admin/v1/credits", account=self.ids[customer].hex(), **payment)
         self._note_payment("top_up", FLOAT, customer, amount)
 
-    def debit(self, customer):
-        amount, kind = self.rng.randrange(USD, 9 * USD), self.rng.choice(("return", "chargeback"))
+    def redeem(self, customer):
+        created = self.visit().post("/codes", amount="10", count=1, nonce=next(self._numbers))
+        code = re.search("<pre[^>]*>(.*?)</pre>", created.text)[1]
+        assert self.visit(customer).post("/top-up", code=code).status_code == 303
+        self._note_payment("code", FLOAT, customer, 10 * USD)
+
+    def close(self, customer):
+        """Closes a managed customer, whose unused credit returns."""
+        self.command(f"gateway customer close {owner(customer)}")
+        self._note_payment("return", customer, self._bank, self.books.balance(customer))
+
+    @property
+    def _bank(self):
+        return FLOAT if self.has_float else SALES
+
+    def debit(self, customer, kinds=("return", "chargeback")):
+        amount, kind = self.rng.randrange(USD, 9 * USD), self.rng.choice(kinds)
         debit = {"id": str(next(self._numbers)), "kind": kind, "amount": decimal(amount)}
         self.request(f"/admin/v1/customers/{owner(customer)}/debits", **debit)
-        self._note_payment(kind, customer, FLOAT, amount)
+        self._note_payment(kind, customer, self._bank, amount)
 
     def subsidize(self, customer, pool):
         choice = self.rng.choice
@@ -191,3 +216,18 @@ class AccountedShop(Market):
             refund = self.client.payments.refund
             self.booked(refund(payment.number, amount, signer=self.key(call.seller)))
             self.books.refund(payment, amount)
+
+
+@contextmanager
+def running_shop(directory, *, has_float=True):
+    with running_node(directory) as node, ExitStack() as stack:
+        # Commands run in this process, which must not ignore the clock's jumps.
+        stack.enter_context(mock.patch.object(PROCESS_CLOCK, "guard"))
+        yield AccountedShop(Profile(node, directory / "profile"), stack, has_float=has_float)
+
+
+def download(visitor, path, month, **query):
+    for _ in range(20):
+        if (response := visitor.get(path, month=month.name, **query)).status_code == 200:
+            return response
+    raise AssertionError(response.text)

@@ -3,18 +3,14 @@
 import csv
 import re
 import time
-from contextlib import ExitStack
 from functools import partial
 from random import Random
-from unittest import mock
 
 import pytest
-from tests.accountant.ledger import DAY_S, USD, Profile, running_node
+from tests.accountant.ledger import DAY_S, USD
 from tests.accountant.model import owner, totals
-from tests.accountant.shop import COMMISSION_PERCENT, FLOAT, SALES, AccountedShop
+from tests.accountant.shop import COMMISSION_PERCENT, FLOAT, SALES, download, running_shop
 from tests.apps.console.browsing import rows_of, steps, table, tile
-
-from tallystick_proto.clock import PROCESS_CLOCK
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
 DAY_NS = DAY_S * 10**9
@@ -22,11 +18,8 @@ DAY_NS = DAY_S * 10**9
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("shop")
-    with running_node(directory) as node, ExitStack() as stack:
-        # Commands run in this process, which must not ignore the clock's jumps.
-        stack.enter_context(mock.patch.object(PROCESS_CLOCK, "guard"))
-        yield AccountedShop(Profile(node, directory / "profile"), stack)
+    with running_shop(tmp_path_factory.mktemp("shop")) as made:
+        yield made
 
 
 @pytest.mark.parametrize(
@@ -179,25 +172,23 @@ def check_month(shop, month, customers):
     return *files, check_top_ups(shop, month)
 
 
-def download(visitor, path, month, **query):
-    for _ in range(20):
-        if (response := visitor.get(path, month=month.name, **query)).status_code == 200:
-            return response
-    raise AssertionError(response.text)
-
-
 def check_books(shop, month, seller):
     expected = {owner(each): figures(shop, month, each) for each in shop.api_keys}
     expected = {name: row for name, row in expected.items() if any(row)}
     rows = rows_of(download(seller, "/books.csv", month))
     assert {x["name"]: [*map(steps, [*x.values()][1:7])] for x in rows} == expected
     page = download(seller, "/books", month).text
+    for name, row in expected.items():
+        row.append(shop.books.to_invoice(f"{name}.usd", month.period, is_on_credit=False))
+    assert {x["name"]: steps(x["to_invoice"]) for x in rows} == {
+        x: y[-1] for x, y in expected.items()
+    }
     expected["All customers"] = [*map(sum, zip(*expected.values(), strict=True))]
     for row in expected.values():
         row[2] = -row[2]
-        assert sum(row[:-1]) == row[-1]
+        assert sum(row[:-2]) == row[-2]
     assert {x[0]: [*map(steps, x[1:])] for x in table(page, "Balances")} == expected
-    assert steps(tile(page, "Unused credit")) == expected["All customers"][-1]
+    assert steps(tile(page, "Unused credit")) == expected["All customers"][-2]
     return rows
 
 

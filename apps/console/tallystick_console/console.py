@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tallystick import (
@@ -25,7 +25,7 @@ from tallystick.statements.commission import FEE_MODEL, fee_rate
 from tallystick.statements.internal import Retention, SlimProjection
 from tallystick_console import limits
 from tallystick_console.reports.balances import Balances
-from tallystick_console.reports.period_balances import BalanceReader
+from tallystick_console.reports.period_balances import BalanceReader, Counterparties
 from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_console.web.site import PageRequest, Viewer
 from tallystick_gateway import settings as gateway_settings
@@ -37,6 +37,7 @@ from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.facts.lookup import FactLookup
 from tallystick_gateway.selling.models import OwnModels
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store import debits
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.payments import Payments
@@ -212,7 +213,14 @@ class ConsoleContext:
         floats = Payments(self.database).floats_of(sales.customers or ())
         if self.settings.top_up:  # a restored database may lack its payments
             floats.add(self.settings.top_up.account)
-        return BalanceReader(self.ledger, self.follower, sales, floats)
+        taken = debits.of_accounts(self.database, sales.customers or ())
+        known = Counterparties(
+            floats,
+            {(bytes.fromhex(each.account), each.key): each.sequence for each in taken},
+            # A later customer must not change a closed month.
+            cache(lambda account: bool(self.lookup.with_keys_before([account], sales.to_ns))),
+        )
+        return BalanceReader(self.ledger, self.follower, sales, known)
 
     def commission_rate(self, provider: ProviderInfo) -> int:
         """Returns the commission that a provider has agreed to, in millionths."""

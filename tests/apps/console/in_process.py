@@ -1,4 +1,6 @@
-"""A console in the test's process, without sockets. Pages hand over their values, unrendered."""
+"""A console in the test's process, without sockets. Pages hand over their values, and are
+rendered only on request.
+"""
 
 import asyncio
 from dataclasses import replace
@@ -22,6 +24,7 @@ from tallystick_gateway.api_keys import PREFIX
 from tallystick_gateway.store.logins import Login, Logins, Role
 
 SELLER = Login(Role.SELLER)
+_RENDER = PageRequest.render
 
 
 class Browser:
@@ -45,9 +48,9 @@ class Web:
     """`shown` has the last page's values and its `viewer`."""
 
     def __init__(self, console, monkeypatch):
-        def render(visit, _, /, **values):
+        def render(visit, template, /, **values):
             self.shown = SimpleNamespace(viewer=visit.viewer, **values)
-            return Response(visit.error)
+            return _RENDER(visit, template, **values) if self.site.values else Response(visit.error)
 
         monkeypatch.setattr(PageRequest, "render", render)
         for name in ("REPLAY_S", "STALE_AFTER_S", "EXPORT_WAIT_S"):
@@ -59,6 +62,9 @@ class Web:
     def restart(self, **changes):
         self.site = replace(self.site, **changes)
         self.app = ConsoleApp(self.site, self.console)
+
+    def render_pages(self):
+        self.restart(values={"unit": self.console.settings.unit, "exponent": self.console.exponent})
 
     async def visit(self, who=None, address="") -> Browser:
         """`who` is a login, an API key, or the name of a sample key."""

@@ -42,9 +42,12 @@ class Figures(NamedTuple):
 
 
 class Row(NamedTuple):
+    """`redeemed` is the part of the top-ups that came from codes."""
+
     customer: Customer
     figures: Figures
     to_invoice: int | None
+    redeemed: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,11 +78,13 @@ def books(console: ConsoleContext, visit: PageRequest) -> Response:
         rows=found.rows[start:end],
         following=end if end < len(found.rows) else 0,
         total=Figures(*map(sum, zip(*complete, strict=True))) if complete else None,
+        to_invoice=sum(each.to_invoice or 0 for each in found.rows),
         top_ups=sum(each.figures.top_ups or 0 for each in found.rows),
         usage=sum(each.figures.usage - each.figures.refunds for each in found.rows),
         # A positive balance is credit that a customer has not used. A negative one is its debt.
         unused=sum(max(0, each) for each in closing),
         owed=sum(max(0, -each) for each in closing),
+        undecided=sum(each.to_invoice is None for each in found.rows),
         has_unreadable=len(complete) < len(found.rows),
     )
 
@@ -92,7 +97,7 @@ def books_csv(console: ConsoleContext, visit: PageRequest) -> Response:
     file, unit = io.StringIO(), for_csv(console.settings.unit)
     writer = csv.writer(file)
     writer.writerow(("name", *Figures._fields, "unit", "month", "account", "contact", "to_invoice"))
-    for customer, figures, to_invoice in month_books.rows:
+    for customer, figures, to_invoice, _ in month_books.rows:
         *amounts, invoiced = (
             "" if each is None else decimal(each, console.exponent)
             for each in (*figures, to_invoice)
@@ -147,12 +152,14 @@ def _with_recorded_top_ups(
     after the month, or never had one.
     """
     accounts = [row.customer.id for row in unreadable]
-    top_ups = Payments(console.database).credited_totals(accounts, sales.from_ns, sales.to_ns)
+    payments, period = Payments(console.database), (sales.from_ns, sales.to_ns)
+    top_ups = payments.credited_totals(accounts, *period)
+    redeemed = payments.credited_totals(accounts, *period, CODE_SOURCE)
     had_keys = console.lookup.with_keys_before(accounts, sales.to_ns)
     for row in unreadable:
         customer, figures = row.customer, row.figures._replace(top_ups=top_ups[row.customer.id])
         if any(figures) or customer.is_managed or customer.id in had_keys:
-            yield row._replace(figures=figures)
+            yield row._replace(figures=figures, redeemed=redeemed[customer.id])
 
 
 def _customer_batches(console: ConsoleContext, sales: Selection) -> Iterator[list[Customer]]:
@@ -188,7 +195,7 @@ def _rows(console: ConsoleContext, sales: Selection, customers: list[Customer]) 
             own_sales = Figures(None, None, paid.charged, paid.given_back, None, None)
             return Row(customer, own_sales, None)
         figures = Figures(row.opening, row.top_ups, row.usage, row.refunds, row.other, row.closing)
-        return Row(customer, figures, row.to_invoice(redemptions))
+        return Row(customer, figures, row.to_invoice(redemptions), row.redeemed(redemptions))
 
     def read_with_retries(customer: Customer) -> Row:
         for _ in range(limits.BOOKS_RETRIES):

@@ -7,7 +7,7 @@ outside the gateway, and its whole history is read.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -36,6 +36,7 @@ from tallystick_console.reports.projection_sync import ProjectionSync
 _TRANSFERS: Final = HistoryFilter(
     (Kind.TRANSFER, Kind.ISSUE, Kind.BURN, Kind.REFUND, Kind.DISPUTE_ANSWER), Outcome.EXECUTED
 )
+_OF_GRANTS: Final = frozenset({"GRANT", "GRANT_RETURN", "CLAW_BACK"})  # a sponsor's own money
 
 
 class MovementKind(StrEnum):
@@ -48,7 +49,8 @@ class MovementKind(StrEnum):
 class Movement(NamedTuple):
     """A change of a balance. The amount is negative if money has left the account.
 
-    `is_with_bank` is whether the other side is the float or the issuer, as for a return.
+    `is_with_bank` is whether it is a top-up, a return, or the refund of either. `is_with_outsider`
+    is whether the other side is none of the seller's bank, providers and customers, and no grant.
     """
 
     time_ns: int
@@ -56,17 +58,41 @@ class Movement(NamedTuple):
     amount: int
     sequence: int
     is_with_bank: bool = False
+    is_with_outsider: bool = False
+    is_refund: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Counterparties:
+    """What the gateway's database knows about the other sides of its customers' transfers.
+
+    Attributes:
+        floats: The hexadecimal IDs of the accounts that pay top-ups.
+        debits: The sequence number of each recorded debit, or 0 if that is unknown, by the
+            customer's account and the transfer's idempotency key.
+        is_customer: Whether an account belongs to a customer, who is invoiced for what it pays.
+    """
+
+    floats: Collection[str]
+    debits: Mapping[tuple[bytes, int], int]
+    is_customer: Callable[[bytes], bool]
 
 
 @dataclass(slots=True)
 class PeriodBalances:
-    """`usage` and `refunds` exclude grants' shares. `transfers` includes the top-ups."""
+    """`usage` and `refunds` exclude grants' shares. `transfers` includes the top-ups.
+
+    `with_outsiders` are the period's movements with outsiders. `opening_from_outsiders` is the part
+    of the opening balance that exceeds all other money that the account had received until then.
+    """
 
     opening: int = 0
     usage: int = 0
     refunds: int = 0
     elsewhere: int = 0
     transfers: list[Movement] = field(default_factory=list)
+    with_outsiders: list[Movement] = field(default_factory=list)
+    opening_from_outsiders: int = 0
 
     @property
     def top_ups(self) -> int:
@@ -80,19 +106,29 @@ class PeriodBalances:
     def closing(self) -> int:
         return self.opening + self.top_ups - self.usage + self.refunds + self.other
 
-    def to_invoice(self, redemptions: Collection[int]) -> int:
-        """Returns what a customer has used, plus the growth of its unused credit.
+    def redeemed(self, redemptions: Collection[int]) -> int:
+        return sum(each.amount for each in self.transfers if each.sequence in redemptions)
 
-        That is a prepaid customer's top-ups less its returns, and the net usage of a customer on
-        credit. So it needs no customer type, which may have changed since. What the customer has
-        paid to others, such as a grant's funds, counts as used, and what others paid it does not.
+    def to_invoice(self, redemptions: Collection[int]) -> int | None:
+        """Returns a customer's top-ups less its returns, plus the growth of its debt.
+
+        That is a prepaid customer's net payment, and the net usage of a customer on credit. So it
+        needs no customer type, which may have changed since. Nobody was invoiced for money from
+        outsiders, so that is added when it is spent or pays a debt. The result is None if a
+        customer has spent both such money and prepaid credit, because it then has no single type.
 
         `redemptions` are the sequence numbers of redeemed codes, which were invoiced when sold.
         """
-        redeemed = sum(each.amount for each in self.transfers if each.sequence in redemptions)
-        growth = max(0, self.closing) - max(0, self.opening)
-        with_others = sum(each.amount for each in self.transfers if not each.is_with_bank)
-        return self.usage - self.refunds - self.elsewhere - with_others + growth - redeemed
+        paid = sum(each.amount for each in self.transfers if each.is_with_bank)
+        new_debt = max(0, -self.closing) - max(0, -self.opening)
+        brought = self.opening_from_outsiders
+        net = sum(each.amount for each in self.with_outsiders)
+        received = sum(x.amount for x in self.with_outsiders if x.amount > 0 and not x.is_refund)
+        # Money from outsiders counts as spent last.
+        spent = max(0, brought + min(net, received) - max(0, self.closing))
+        if spent and self.opening - brought + paid > 0:
+            return None
+        return paid - self.redeemed(redemptions) + new_debt + spent
 
 
 class _HistoryTooLongError(Exception):
@@ -129,13 +165,12 @@ class BalanceReader:
     """Reads the balances of the customers in `sales`, for its period. Threads can share it."""
 
     def __init__(
-        self, client: Client, follower: ProjectionSync, sales: Selection, floats: Collection[str]
+        self, client: Client, follower: ProjectionSync, sales: Selection, known: Counterparties
     ) -> None:
-        """`floats` has the hexadecimal IDs of the accounts that pay top-ups."""
         self._client = client
         self._follower = follower
         self._sales = sales
-        self._floats = floats
+        self._known = known
         # What each customer has paid in all is checked against its account's totals. What it paid
         # before the period goes into its opening balance.
         ever = Selection(sales.accounts, customers=sales.customers)
@@ -179,18 +214,25 @@ class BalanceReader:
 
         Those before the period go into the opening balance, and those after it are ignored.
         """
+        funded = 0
         for each in movements:
             if each.time_ns >= self._sales.to_ns:
                 break
             if each.time_ns < self._sales.from_ns:
                 balances.opening += each.amount
-            elif each.kind is MovementKind.SALE:
+                if each.kind is not MovementKind.SALE and not each.is_with_outsider:
+                    funded += max(0, each.amount)
+                continue
+            if each.is_with_outsider:
+                balances.with_outsiders.append(each)
+            if each.kind is MovementKind.SALE:
                 balances.usage += max(0, -each.amount)
                 balances.refunds += max(0, each.amount)
             elif each.kind is MovementKind.ELSEWHERE:
                 balances.elsewhere += each.amount
             else:
                 balances.transfers.append(each)
+        balances.opening_from_outsiders = max(0, balances.opening - funded)
         return balances
 
     def _all_but_sales(
@@ -238,6 +280,7 @@ class BalanceReader:
         """
         # A refund that cites one of these returns a transfer, and is no refund of usage.
         transfers = set[int]()
+        debits = set[int]()  # those that the gateway has recorded
         page_size = limits.EXPORT_PAGE_ROWS
         entries = self._client.history(
             account, wanted=wanted, oldest_first=True, page_size=page_size, signer=signer
@@ -249,14 +292,38 @@ class BalanceReader:
                 transfers.add(entry.sequence)
             # Origins only add a hold's or channel's labels, which a balance does not need.
             for each in postings_of(entry, account, origins={}).postings:
-                if amount := each.posted_change:
-                    kind = self._kind(each, transfers)
-                    is_with_bank = self._is_with_bank(each)
-                    yield Movement(each.timestamp_ns, kind, amount, entry.sequence, is_with_bank)
+                if self._is_recorded_debit(account, each):
+                    debits.add(each.sequence)
+                if each.posted_change:
+                    yield self._movement(each, transfers, debits)
+
+    def _is_recorded_debit(self, account: AccountId, posting: Posting) -> bool:
+        """Whether the gateway has taken this money back. Without a float, it went to a provider."""
+        sequence = self._known.debits.get((account, posting.reference))
+        return posting.side is Side.DEBIT and sequence in {0, posting.sequence}
+
+    def _movement(
+        self, posting: Posting, transfers: Collection[int], debits: Collection[int]
+    ) -> Movement:
+        """`debits` has the sequence numbers of those `transfers` that are recorded debits."""
+        other, kind = posting.counterparty, self._kind(posting, transfers)
+        is_debit = posting.sequence in debits or posting.cited in debits
+        is_with_bank = is_debit or self._is_with_bank(posting)
+        is_of_grant = bool(posting.grant) or posting.cause in _OF_GRANTS
+        is_known = is_with_bank or is_of_grant or other in self._sales.accounts
+        return Movement(
+            posting.timestamp_ns,
+            kind,
+            posting.posted_change,
+            posting.sequence,
+            is_with_bank,
+            is_with_outsider=not (is_known or self._known.is_customer(other)),
+            is_refund=posting.cause in GIVES_BACK,
+        )
 
     def _is_with_bank(self, posting: Posting) -> bool:
         is_with_issuer = posting.cause in {Kind.ISSUE.name, Kind.BURN.name}
-        return is_with_issuer or posting.counterparty.hex() in self._floats
+        return is_with_issuer or posting.counterparty.hex() in self._known.floats
 
     def _kind(self, posting: Posting, transfers: Collection[int]) -> MovementKind:
         """Classifies a posting. `transfers` has the sequence numbers of the account's transfers."""

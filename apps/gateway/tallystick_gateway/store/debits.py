@@ -3,6 +3,7 @@
 A debit is a row of `withdrawals`, which changes by compare-and-swap.
 """
 
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Final
 
@@ -87,6 +88,11 @@ def of_account(database: Database, account: str, limit: int | None = None) -> li
     newest = WITHDRAWALS.c.created_at.desc()
     rows = database.rows(WITHDRAWALS, order=[newest], limit=limit, account=account)
     return _oldest_first(rows)[::-1]
+
+
+def of_accounts(database: Database, accounts: Iterable[bytes]) -> list[Debit]:
+    rows = database.rows_in(WITHDRAWALS, "account", (each.hex() for each in accounts))
+    return _oldest_first(rows)
 
 
 def unsettled(database: Database) -> list[Debit]:

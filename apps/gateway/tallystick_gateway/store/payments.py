@@ -248,13 +248,14 @@ class Payments:
         return [Credit.of(row) for row in rows if row["sequence"]]
 
     def credited_totals(
-        self, accounts: Iterable[bytes], from_ns: int, to_ns: int
+        self, accounts: Iterable[bytes], from_ns: int, to_ns: int, source: str | None = None
     ) -> Counter[bytes]:
-        """Adds up each account's credited payments that were recorded in a period."""
+        """Adds up each account's credited payments in a period, from one source or from all."""
         totals = Counter[bytes]()
         for row in self._database.rows_in(CREDITS, "account", (each.hex() for each in accounts)):
             # A payment has a sequence number only once its transfer has succeeded.
-            if row["sequence"] and from_ns <= row["created_at_ns"] < to_ns:
+            is_wanted = source in {None, row["source"]} and from_ns <= row["created_at_ns"] < to_ns
+            if row["sequence"] and is_wanted:
                 totals[bytes.fromhex(row["account"])] += int(row["amount"])
         return totals
 

@@ -3,7 +3,7 @@
 from decimal import Decimal
 
 import pytest
-from tests.apps.console.browsing import rows_of
+from tests.apps.console.browsing import rows_of, text
 from tests.apps.console.in_process import SELLER, ledger_web
 from tests.apps.gateway.conftest import place
 from tests.apps.gateway.customers.conftest import seller
@@ -75,6 +75,20 @@ async def test_a_redeemed_code_is_not_invoiced_again(ledger_web, seller):
     books = await download(staff, "/books.csv", "top_ups", "to_invoice")
     assert books["acme"] == ["7.00", "4.00"]
     assert [*rows_of(staff.response)[0]][-2:] == ["contact", "to_invoice"]
+
+
+async def test_the_page_explains_an_empty_cell(ledger_web, seller):
+    ledger_web.render_pages()
+    staff, (team, main) = await ledger_web.visit(SELLER), await seller.team(money=0)
+    assert await staff.post("/codes", amount="2", count=1, nonce="b", last_day="2098-12-31") == 200
+    (code,) = ledger_web.shown.created
+    assert await (await ledger_web.visit(main)).post("/top-up", code=code) == 303
+    assert await staff.post(f"/customers/{team.account}/credit", amount="5", id="wire") == 303
+    ledger_web.console.lookup.readers = lambda _: []
+    assert (await download(staff, "/books.csv", "top_ups", "to_invoice"))["acme"] == ["7.00", ""]
+    assert await staff.get("/books") == 200
+    explained = "that it has recorded. Top-ups less redeemed codes: 5.00"
+    assert explained in text(staff.response.text.replace("</p>", " "))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,8 @@ from tallystick.statements.exports.invoice import Sum
 from tallystick.statements.reports import Selection
 from tallystick_console.reports import period_balances
 
-ANN, SHOP, FLOAT, LAB = b"ann", b"shop", b"float", b"lab"
+ANN, BOB, SHOP, FLOAT, LAB = b"ann", b"bob", b"shop", b"float", b"lab"
+DEBITS = {(ANN, 71): 12, (ANN, 72): 0, (BOB, 73): 12}  # by account and key, with their numbers
 # Time and sequence number, kind, counterparty, amount, cited record. The period is from 10 to 20.
 HISTORY = [
     (1, Kind.ISSUE, b"bank", 1_000, 0),
@@ -28,10 +29,14 @@ HISTORY = [
 CHARGES = {9: 100, 19: 200, 99: 20}  # the last is made just after the account was read
 
 
-def entry(at, kind, other, amount, cited):
+def known(floats):
+    return period_balances.Counterparties(floats, DEBITS, lambda account: account == BOB)
+
+
+def entry(at, kind, other, amount, cited=0, reference=0):
     side = Side.CREDIT if amount > 0 else Side.DEBIT
     fields = at, 0, at, 0, kind.name, side, 0, 1, abs(amount), Authority.PAYER, other
-    postings = [Posting(*fields, cited=cited)]
+    postings = [Posting(*fields, cited=cited, reference=reference)]
     return SimpleNamespace(sequence=at, timestamp_ns=at, kind=kind, postings=postings)
 
 
@@ -61,7 +66,7 @@ def test_each_movement_is_in_one_column(monkeypatch, paid_elsewhere, max_records
         credits_posted=1_594, debits_posted=378 + paid_elsewhere
     )
     reader = period_balances.BalanceReader(
-        client, follower, Selection([SHOP], 10, 20), [FLOAT.hex()]
+        client, follower, Selection([SHOP], 10, 20), known([FLOAT.hex()])
     )
     x = reader.read(ANN, [Mock()], Sum(charged=200, given_back=30), max_records)
     assert (x and (x.opening, x.top_ups, x.usage, x.refunds, x.other, x.closing)) == expected
@@ -80,7 +85,9 @@ def read_balances(monkeypatch, entries, paid, row):
     monkeypatch.setattr(period_balances, "postings_of", lambda found, *_, **__: found)
     client = Mock(history=history, now_ns=lambda: 50, **{"accounts.get.return_value": row})
     follower = Mock(incomplete_reason=lambda _: "")
-    reader = period_balances.BalanceReader(client, follower, Selection([SHOP], 10, 20), [])
+    reader = period_balances.BalanceReader(
+        client, follower, Selection([SHOP], 10, 20), known([FLOAT.hex()])
+    )
     return reader.read(ANN, [Mock()], paid, None)
 
 
@@ -98,3 +105,59 @@ def test_a_returned_transfer_counts_once_although_an_old_cache_has_it_as_a_refun
     row = Mock(credits_posted=30, debits_posted=100)
     found = read_balances(monkeypatch, entries, Sum(given_back=30), row)
     assert (found.refunds, found.closing) == (0, -70)
+
+
+def moved(at, other, amount, reference=0):
+    return entry(at, Kind.TRANSFER, other, amount, reference=reference)
+
+
+def used(at, amount, seller=SHOP):
+    return entry(at, Kind.CAPTURE, seller, -amount)
+
+
+def refund(at, other, amount, cited):
+    return entry(at, Kind.REFUND, other, amount, cited)
+
+
+ISSUED, IN_DEBT = entry(10, Kind.ISSUE, b"bank", 100), used(1, 20)
+INVOICES = {
+    "a chargeback without a float": ([ISSUED, moved(12, SHOP, -30, 71)], 70),
+    "a debit whose number is unknown": ([ISSUED, moved(13, SHOP, -30, 72)], 70),
+    "a refunded debit": ([ISSUED, moved(12, SHOP, -30, 71), refund(13, SHOP, 4, 12)], 74),
+    "a payment to the gateway": ([ISSUED, moved(12, SHOP, -30)], 100),
+    "a payment with an old debit's key": ([ISSUED, moved(13, SHOP, -30, 71)], 100),
+    "a payment with another customer's key": ([ISSUED, moved(12, SHOP, -30, 73)], 100),
+    "a gift with a debit's key": ([ISSUED, moved(12, SHOP, 30, 71)], 100),
+    "a burn": ([ISSUED, entry(12, Kind.BURN, b"bank", -30)], 70),
+    "a debt paid by an outsider": ([IN_DEBT, moved(11, LAB, 20)], 0),
+    "a debt paid with some to spare": ([IN_DEBT, moved(11, LAB, 25), used(12, 3)], 3),
+    "a debt paid by both": ([IN_DEBT, moved(11, LAB, 10), moved(12, FLOAT, 10)], 0),
+    "a debt paid by earnings": ([IN_DEBT, entry(11, Kind.CAPTURE, LAB, 20)], 0),
+    "the rest of that payment": ([IN_DEBT, moved(2, LAB, 25), used(12, 9)], 9),
+    "prepaid after that": ([IN_DEBT, moved(2, LAB, 20), moved(3, FLOAT, 50), used(12, 45)], 0),
+    "a debt paid by a customer": ([IN_DEBT, moved(11, BOB, 20)], -20),
+    "a debt forgiven by the seller": ([IN_DEBT, moved(11, SHOP, 20)], -20),
+    "a refund by another seller": ([used(1, 20, LAB), refund(11, LAB, 20, 1)], -20),
+    "a grant's funds return": ([IN_DEBT, entry(11, Kind.CLAW_BACK, b"grant", 20)], -20),
+    "only transfers": ([moved(11, LAB, 50), used(12, 12)], 12),
+    "earlier transfers": ([moved(1, LAB, 50), refund(2, SHOP, 4, 0), used(12, 54)], 54),
+    "a transfer and its reverse": ([moved(1, LAB, 50), moved(12, LAB, -50)], 0),
+    "a transfer within the period": ([moved(11, LAB, 50), moved(12, LAB, -50)], 0),
+    "a transfer after a refund": (
+        [used(1, 9, LAB), moved(11, LAB, 5), moved(12, LAB, -2), refund(13, LAB, 6, 1)],
+        -4,
+    ),
+    "prepaid, with an unspent gift": ([ISSUED, moved(11, LAB, 20), used(12, 100)], 100),
+    "prepaid, with a spent gift": ([ISSUED, moved(11, LAB, 20), used(12, 101)], None),
+    "earlier credit, and a gift": ([moved(1, FLOAT, 5), moved(11, LAB, 20), used(12, 9)], None),
+    "credit after a return": (
+        [moved(1, FLOAT, 50), moved(2, FLOAT, -9), moved(3, LAB, 5), used(12, 46)],
+        0,
+    ),
+}
+
+
+@pytest.mark.parametrize(("entries", "expected"), INVOICES.values(), ids=INVOICES)
+def test_what_is_to_be_invoiced(monkeypatch, entries, expected):
+    unexplained = Mock(credits_posted=10**6, debits_posted=0)  # so that the whole history is read
+    assert read_balances(monkeypatch, entries, Sum(), unexplained).to_invoice(()) == expected
