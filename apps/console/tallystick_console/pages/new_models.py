@@ -31,6 +31,7 @@ from tallystick_console.pages.price_fields import (
     prompt_limit,
     read_own_bands,
     refresh_lists,
+    require_price_changes,
 )
 from tallystick_console.pages.servers import servers_page
 from tallystick_console.web.site import PageRequest, Pages
@@ -228,7 +229,8 @@ def _new_model(console: ConsoleContext, visit: PageRequest, row: _Row) -> NewMod
     is_chat = fields["kind"] != ModelKind.EMBEDDING
     max_input = prompt_limit(visit, fields["max_input"])
     meters = METERS if is_chat else ("input", "request")
-    entered = fields | read_own_bands(visit, fields, len(row.own_bands))
+    own_bands = read_own_bands(visit, fields, len(row.own_bands))
+    entered = fields | own_bands
     typed = {x: text for x, text in entered.items() if text and split_name(x)[0] in meters}
     proposed = _proposed_prices(console, row, _markup(visit), max_input)
     prices = {x: price for x, price in proposed.items() if split_name(x)[0] in meters}
@@ -237,6 +239,7 @@ def _new_model(console: ConsoleContext, visit: PageRequest, row: _Row) -> NewMod
         raise PageError(visit.gettext("Enter a markup, or your own prices."))
     with rejections(visit):
         console.models.clean_prices(row.prices, has_output=is_chat)
+    require_price_changes(visit, prices | typed, own_bands.keys() & typed.keys())
     row.shortfalls = row.facts.shortfalls(unit, row.prices, max_input) if row.cost else []
     model = NewModel(
         fields["name"],

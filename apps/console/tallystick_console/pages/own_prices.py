@@ -25,6 +25,7 @@ from tallystick_console.pages.price_fields import (
     prompt_limit,
     read_own_bands,
     refresh_lists,
+    require_price_changes,
 )
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
@@ -90,6 +91,7 @@ def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
     if any(prices.get(name) for name in added):
         raise PageError(visit.gettext("That threshold has prices already. Change them in its row."))
     prices |= added
+    require_price_changes(visit, prices, added)
     with rejections(visit):
         route = valid_route(saved_settings(console.settings.directory), model)
         old, is_confirmed = route.prices or {}, bool(visit.field("confirmed"))

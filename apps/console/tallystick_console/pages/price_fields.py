@@ -1,5 +1,7 @@
 """What the price forms of new and of existing models share."""
 
+import re
+import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import ROUND_CEILING, Context, Decimal
 from typing import Final
@@ -14,8 +16,9 @@ from tallystick_gateway.facts.costs import CHARGEABLE, rate_of, read_rates
 from tallystick_gateway.facts.model import MAX_OUTPUT, ModelFacts
 from tallystick_gateway.limits import MIN_AUTO_CAP
 from tallystick_gateway.selling import servers
+from tallystick_gateway.selling.models import PRICE_NUMBER
 from tallystick_gateway.settings import Route
-from tallystick_gateway.settings.price_bands import price_name, split_name
+from tallystick_gateway.settings.price_bands import price_name, prices_above, split_name
 from tallystick_gateway.settings.routes import AUTO, DefaultOutput
 from tallystick_gateway.upstreams.server_check import read_lists
 
@@ -23,6 +26,7 @@ METERS: Final = tuple(each.label for each in CHARGEABLE)
 _LARGE_HOLD: Final = 1  # in whole units
 _LARGE_OUTPUT: Final = 32_768  # for a route whose prices are on a rate card
 _MIN_THRESHOLD: Final = 1_000  # so that 128 is not taken for 128K
+_THRESHOLD: Final = re.compile(r"([0-9]{1,12}|[1-9][0-9]{0,2}(?:,[0-9]{3}){1,3}) ?([kK]?)")
 # As in the settings.
 _MAX_INPUT: Final = 10**9
 _MAX_IMAGE_TOKENS: Final = 10**6
@@ -62,7 +66,7 @@ def read_own_bands(visit: PageRequest, fields: Mapping[str, str], count: int) ->
     bands: dict[int, dict[str, str]] = {}
     for number in range(count):
         typed = {x: fields.get(name, "").strip() for x, name in own_band_fields(number).items()}
-        above = visit.number(typed.pop("above"), most=_MAX_INPUT - 1)
+        above = _threshold(visit, typed.pop("above"))
         prices = {meter: text for meter, text in typed.items() if text}
         if not (above or prices):
             continue
@@ -74,6 +78,43 @@ def read_own_bands(visit: PageRequest, fields: Mapping[str, str], count: int) ->
             raise PageError(message)
         bands[above] = prices
     return {price_name(x, above): band[x] for above, band in sorted(bands.items()) for x in band}
+
+
+def _threshold(visit: PageRequest, text: str) -> int:
+    """Parses `128000`, `128,000` or `128K`, also in full width. An empty field is 0."""
+    found = _THRESHOLD.fullmatch(unicodedata.normalize("NFKC", text) or "0")
+    if found is None:
+        message = visit.gettext(
+            "Invalid threshold for long prompts: %(value)s. Expected a number of tokens such as "
+            "128000, 128,000 or 128K.",
+            value=text[:40],
+        )
+        raise PageError(message)
+    digits = found[1].replace(",", "") + ("000" if found[2] else "")
+    return visit.number(digits, most=_MAX_INPUT - 1)
+
+
+def require_price_changes(
+    visit: PageRequest, prices: Mapping[str, str], own_bands: Iterable[str]
+) -> None:
+    """Refuses a row of the seller's `own_bands` that repeats the prices of shorter prompts.
+
+    That is the sign of a vendor's row that was entered under its upper limit, with which every band
+    would start one step late. `prices` has all prices, including those rows.
+    """
+
+    def values_above(length: int) -> dict[str, Decimal | str]:
+        texts = prices_above({name: text for name, text in prices.items() if text}, length)
+        return {x: Decimal(y) if PRICE_NUMBER.fullmatch(y) else y for x, y in texts.items()}
+
+    for above in sorted({split_name(name)[1] for name in own_bands}):
+        if values_above(above) == values_above(above - 1):
+            message = visit.gettext(
+                "The row for prompts above %(tokens)s tokens changes no price. Enter the length at "
+                "which a row's prices begin, not the length at which they end.",
+                tokens=f"{above:,}",
+            )
+            raise PageError(message)
 
 
 def prompt_limit(visit: PageRequest, text: str) -> int | None:

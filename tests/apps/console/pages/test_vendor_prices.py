@@ -97,6 +97,9 @@ def test_another_currency_gets_only_the_sellers_own_bands(shop, seller, vendor):
     band = {"band0_above": "128000", "band0_input": "3"}
     for undecided in ({"one_price": ""}, {"one_price": "yes", **band}):
         assert "confirm one price" in send(seller, form, **base, **undecided).text
+    upper_limits = {"band0_above": "128K", "band0_input": "1.0", "one_price": ""}
+    upper_limits |= {"band1_above": "256K", "band1_input": "3"}
+    assert "changes no price" in send(seller, form, **base, **upper_limits).text
     assert not saved(shop, "banded")
     assert send(seller, form, **base, name="flat", one_price="yes").status_code == 303
     assert saved(shop, "flat").prices == {"input": "1", "output": "2"}
@@ -106,7 +109,9 @@ def test_another_currency_gets_only_the_sellers_own_bands(shop, seller, vendor):
 
     edit = {"model": "banded", "before": version_of(prices), **prices, "band0_output": "90"}
     assert seller.post("/own-prices", **edit, **band).status_code == 400
-    page = seller.post("/own-prices", **edit, band0_above="200000").text
+    unchanged = edit | {"band0_output": "2", "band0_above": "200K"}
+    assert "changes no price" in seller.post("/own-prices", **unchanged).text
+    page = seller.post("/own-prices", **edit, band0_above="200,000").text
     hidden = dict(re.findall(r'type="hidden" name="([^"]+)" value="([^"]*)"', page))
     seller.post("/own-prices", **hidden, confirmed="yes")
     assert saved(shop, "banded").prices == prices | {"output_above_200000": "90"}
