@@ -13,7 +13,7 @@ from tallystick_cluster.testing import running
 from tallystick_gateway import ApiKeys
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(900)]
-# Finds amounts that are split across lines, and badges that stick out of their card.
+# Finds amounts that are split across lines, and amounts and badges that stick out of their box.
 MISPLACED = """() => {
     const right = each => each.getBoundingClientRect().right;
     const isSplit = each => {
@@ -22,9 +22,9 @@ MISPLACED = """() => {
         const boxes = [...text.getClientRects()].filter(box => box.width);
         return boxes.some(box => box.top >= boxes[0].bottom - 1);
     };
-    const isClipped = each => right(each) > right(each.closest(".card, main")) + 1;
+    const isClipped = each => right(each) > right(each.closest(".scroll, .card, main")) + 1;
     const all = selector => [...document.querySelectorAll(selector)];
-    const found = [...all("data").filter(isSplit), ...all(".badge").filter(isClipped)];
+    const found = [...all("data").filter(isSplit), ...all("data, .badge").filter(isClipped)];
     return found.map(each => each.innerText);
 }"""
 
@@ -39,6 +39,11 @@ def browser():
 def dev(tmp_path_factory):
     with running(tmp_path_factory.mktemp("dev") / "ledger") as dev:
         yield dev
+
+
+def misplaced(page):
+    page.evaluate("new Promise(requestAnimationFrame)")  # tables adapt to a new width
+    return page.evaluate(MISPLACED)
 
 
 def with_key(browser, dev, key):
@@ -102,6 +107,16 @@ def test_console_works_from_first_login_to_refund(browser, dev, tmp_path):
     seller.get_by_role("button", name="Accept and refund").dblclick()
     seller.get_by_text("The refund is paid.").wait_for()
 
+    click(seller, "link", "acme")
+    # The widest row is an estimated call with nine decimals.
+    seller.locator(".time a").first.evaluate(
+        """each => each.insertAdjacentHTML("afterend", ' <span class="badge">Estimated</span>')"""
+    )
+    for width in (1_366, 1_000, 390):
+        seller.set_viewport_size({"width": width, "height": 860})
+        assert misplaced(seller) == []
+    click(seller, "link", f"\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK} Call {number}")
+
     page.reload()
     assert page.get_by_text("Accepted").is_visible()
     assert available(page) == start + 10 * 10**9
@@ -156,12 +171,15 @@ def test_pages_are_accessible_and_fit_a_phone_screen(browser, tmp_path):
             for variant in variants(page):
                 if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                     findings.append((name, variant, "overflow"))
-                findings += [(name, variant, text) for text in page.evaluate(MISPLACED)]
+                findings += [(name, variant, text) for text in misplaced(page)]
                 if variant in {"zh-CN-phone", "en-desktop"}:  # dark and light
                     violations = axe.run(page).response["violations"]
                     findings += [
                         (name, variant, x["id"], x["nodes"][0]["html"]) for x in violations
                     ]
+            for width in (700, 1_000):  # English text is the longer
+                page.set_viewport_size({"width": width, "height": 860})
+                findings += [(name, width, text) for text in misplaced(page)]
     assert findings == []
     assert names >= {"customer-call", "lead-member", "operator-health", "auditor-subsidies"}
 

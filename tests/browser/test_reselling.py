@@ -3,10 +3,8 @@
 With the variable SCREENSHOTS, it saves the pages in that folder.
 """
 
-import os
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
-from pathlib import Path
 
 import httpx
 import pytest
@@ -24,7 +22,7 @@ from tests.apps.gateway.billing_vendors import (
 )
 from tests.apps.gateway.fake_vendor import KEY, running_vendor
 from tests.apps.gateway.monitoring.cures import cured
-from tests.browser.tour import DESKTOP, PHONE, chromium, click, log_in, submit
+from tests.browser.tour import check_layout, chromium, click, log_in, submit
 from tests.cluster.shop_guide import running_shop
 from tests.earlier_clock import earlier_clock
 
@@ -35,14 +33,6 @@ from tallystick_gateway.problems import ProblemKind
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(900), pytest.mark.extended]
 PNG, LONG = "iVBORw0KGgo=", "word " * 40_000
-
-
-def check_layout(page, name):
-    for size in (PHONE, DESKTOP):
-        page.set_viewport_size(size)
-        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], name
-        if folder := os.environ.get("SCREENSHOTS"):
-            page.screenshot(path=Path(folder, f"{name}-{size['width']}.png"), full_page=True)
 
 
 def resell(page, origin, language, vendor, models, *notes):

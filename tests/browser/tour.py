@@ -1,11 +1,13 @@
 """Starts Chromium and both consoles, and opens every page."""
 
+import os
 import re
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 from tests.apps.gateway.processes import TALLYSTICK
@@ -81,6 +83,15 @@ def log_in(browser: Any, link: str) -> Any:
     with page.expect_navigation():
         page.keyboard.press("Enter")  # the button has the focus
     return page
+
+
+def check_layout(page, name):
+    """Checks that a page fits both widths, and saves it in the folder SCREENSHOTS, if set."""
+    for size in (PHONE, DESKTOP):
+        page.set_viewport_size(size)
+        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], name
+        if folder := os.environ.get("SCREENSHOTS"):
+            page.screenshot(path=Path(folder, f"{name}-{size['width']}.png"), full_page=True)
 
 
 def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:

@@ -49,6 +49,7 @@ ROWS_PER_PAGE: Final = 50
 TOP_ROWS: Final = 20
 OVERVIEW_ROWS: Final = 5
 LATEST_CALLS: Final = 8  # on a customer's page
+SUGGESTED_CUSTOMERS: Final = 200  # in the filter of calls; other names can be typed
 BOOKS_ROWS: Final = 200  # on a page, and in one query of the projection
 BOOKS_REUSE_NS: Final = 300 * 10**9  # for a month that has ended, and for further pages
 BOOKS_RETRIES: Final = 3  # for each customer, so that an election does not discard the others

@@ -56,6 +56,7 @@ PAGES = {
         "/overview",
         *("/revenue", "/customers", "/customers?search=key-99", "/calls", "/calls?model=none"),
         *("/calls?model=model-1&provider=lab-b", "/calls?customer={large}", "/disputes", "/codes"),
+        "/customers?sort=spent",
         *("/customers?search=team", "/customers/{large}", "/customers/{team}"),
         *("/statement?customer={large}", "/audit-log", "/audit-log?search=none", "/requests"),
         *(f"/requests?id={'0' * 32}", "/providers", "/own-prices", "/invitations"),

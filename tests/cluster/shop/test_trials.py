@@ -21,7 +21,7 @@ def number(text):
 
 def check_trial_pages(seller, account, calls):
     (listed,) = table(seller.page("/customers"), "All customers")
-    assert (listed[-2], listed[-1].startswith("On trial")) == ("0.00", True)
+    assert (listed[1], listed[-1].startswith("On trial")) == ("0.00", True)
     eventually(lambda: tile(seller.page(f"/customers/{account}"), "Charges") == str(len(calls)))
     latest = table(seller.page(f"/customers/{account}"), "Latest calls")
     assert [number(x[-1]) for x in latest] == [number(x["cost"]) for x in calls[::-1][:8]]

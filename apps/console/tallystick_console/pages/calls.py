@@ -66,6 +66,7 @@ class CallRow:
     provider: str
     customer: str
     key: str
+    has_customer_page: bool
 
     @property
     def is_correction(self) -> bool:
@@ -91,6 +92,7 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
         providers={x.name: x.name for x in console.visible_providers(visit.who).values()},
         keys={tag.hex(): name for tag, name in keys.items()},
         customers={x.hex(): name for x, name in console.customer_names(visit.who, chosen).items()},
+        customer_field=_customer_field(console, visit) if visit.who.role is Role.SELLER else None,
         agreement=agreement,
     )
 
@@ -127,6 +129,7 @@ def build_call_rows(
     customers = console.customer_names(viewer, {each.customer for each in charges})
     providers: dict[bytes, str] = {x: each.name for x, each in console.providers().items()}
     keys = console.key_names(viewer, customers, {each.end_user for each in charges})
+    with_page = console.lookup.customer_names(customers) if viewer.role is Role.SELLER else {}
     return [
         CallRow(
             each,
@@ -135,6 +138,7 @@ def build_call_rows(
             providers[each.provider],
             customers[each.customer],
             keys.get(each.end_user, ""),
+            each.customer in with_page,
         )
         for each in charges
     ]
@@ -161,7 +165,7 @@ def _apply_filters(
         )
         selection = replace(selection, end_users=[x for x in allowed if x.hex() == key])
     if (customer := visit.query("customer")) and selection.customers is None:
-        selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
+        selection = replace(selection, customers=_accounts_of(console, visit, customer))
     if is_export:
         check_exportable(console, visit, selection)
     by, model = [Dimension.MODEL, Dimension.PROVIDER], visit.query("model")
@@ -174,6 +178,27 @@ def _apply_filters(
         models = {x.model or b"" for x in sales.sums if model in {"", sales.name(x.model)}}
         selection = replace(selection, models=models)
     return period, selection, sales, agreement
+
+
+def _accounts_of(console: ConsoleContext, visit: PageRequest, customer: str) -> list[bytes]:
+    """Returns the account with this ID. For the seller, also those of customers with this name."""
+    if account := account_of(customer):
+        return [account]
+    return [*console.lookup.accounts_named(customer)] if visit.who.role is Role.SELLER else []
+
+
+def _customer_field(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
+    """Returns the seller's filter by customer: its `text`, and some names as `suggestions`."""
+    text = visit.query("customer")
+    accounts = _accounts_of(console, visit, text)
+    if text and not accounts:
+        message = visit.gettext("No customer is named %(name)s.", name=text[:100])
+        visit.error = visit.error or message
+    # A link has the account's ID. The name is shown instead, unless it would select others too.
+    for name in console.lookup.customer_names(accounts).values():
+        text = name if _accounts_of(console, visit, name) == accounts else text
+    first = console.lookup.search("", 0, limits.SUGGESTED_CUSTOMERS)
+    return {"text": text, "suggestions": [*dict.fromkeys(each.title for each in first)]}
 
 
 def _export_page(console: ConsoleContext, selection: Selection, before: int | None) -> list[Charge]:

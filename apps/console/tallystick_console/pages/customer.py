@@ -78,6 +78,7 @@ def show_customer(
     return visit.render(
         "customer",
         customer=customer,
+        from_call=visit.number(visit.query("call")),
         secret=secret,
         added=added,
         period=period,

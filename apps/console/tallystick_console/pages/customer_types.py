@@ -1,6 +1,7 @@
 """Finds out how customers pay at present, from their accounts and grants on the ledger."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -41,6 +42,20 @@ class Standing:
         if self.account.credit_limit:
             return CustomerType.ON_CREDIT
         return CustomerType.ON_TRIAL if self.trial_credit else CustomerType.PREPAID
+
+
+def read_open_claims(console: ConsoleContext) -> Counter[bytes]:
+    """Returns what each account owes the gateway's providers in open claims.
+
+    The providers' keys read them, so this also covers the accounts that the gateway cannot read.
+    """
+    owed = Counter[bytes]()
+    for account, provider in console.providers().items():
+        with suppress(AccessDenied):  # it has left
+            for claim in console.ledger.claims(signer=provider.payee.signer):
+                if claim.is_open and claim.payee_account == account:
+                    owed[claim.payer_account] += claim.rest
+    return owed
 
 
 def read_standings(

@@ -2,7 +2,7 @@
 
 import csv
 import io
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Final
@@ -10,13 +10,13 @@ from typing import Final
 from starlette.responses import Response
 
 from tallystick.statements import reports
-from tallystick.statements.reports import Selection
+from tallystick.statements.reports import Dimension, Selection
 from tallystick.texts.escaping import for_csv
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.customer import show_customer
-from tallystick_console.pages.customer_types import Standing, read_standings
+from tallystick_console.pages.customer_types import Standing, read_open_claims, read_standings
 from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.summaries import BY_PAYER, SummaryRow, summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
@@ -30,7 +30,7 @@ from tallystick_gateway.store.logins import Role
 PAGES: Final = Pages[ConsoleContext]()
 _COLUMNS: Final = (
     *("name", "account", "contact", "state", "month", "charges", "spent", "unit"),
-    *("available", "credit_limit", "trial_credit", "balance", "type"),
+    *("available", "credit_limit", "trial_credit", "balance", "type", "open_claims"),
 )
 _JOBS: Final = MonthlyJobs[str]()
 _THREAD: Final = ThreadPoolExecutor(1, "customers")
@@ -40,16 +40,23 @@ _THREAD: Final = ThreadPoolExecutor(1, "customers")
 def customers(console: ConsoleContext, visit: PageRequest) -> Response:
     text, start = visit.query("search").replace("\0", ""), visit.number(visit.query("start"))
     size = limits.ROWS_PER_PAGE
-    found = console.lookup.search(text, start, size + 1)
-    page, balances, period = [x.id for x in found[:size]], console.balances, visit.month()
+    period, is_by_spending = visit.month(), visit.query("sort") == "spent"
+    console.follower.refresh()
+    sales = visible_charges(console, visit.who, period)
+    if is_by_spending:
+        spent = console.follower.read(lambda x: reports.net_amounts(x, sales, Dimension.CUSTOMER))
+        amounts = {account: amount for (_, account), amount in spent.items()}
+        found = console.lookup.search_ranked(text, start, size + 1, amounts)
+    else:
+        found = console.lookup.search(text, start, size + 1)
+    page, balances = [x.id for x in found[:size]], console.balances
     # The last sweep found these customers low. Their balances are read again with the page's.
     suspects = [*balances.low()][: limits.TOP_ROWS]
     rows = visit.attempt(lambda: balances.read({*page, *suspects})) or {}
     standings = visit.attempt(lambda: read_standings(console, rows)) or {}
     low = balances.low()
     balances.is_wanted.set()
-    console.follower.refresh()
-    selection = replace(visible_charges(console, visit.who, period), customers=page)
+    selection = replace(sales, customers=page)
     agreement = console.follower.agreement(selection.accounts)
     return visit.render(
         "customers",
@@ -61,9 +68,9 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
         standings={each: standings.get(each, Standing()) for each in page},
         spent=_spending(console, selection),
         low=low,
-        shown_low=[each for each in low if each in suspects],
-        low_days=limits.LOW_DAYS,
-        has_swept=balances.has_swept,
+        low_elsewhere=[each for each in low if each in suspects and each not in page],
+        claims=visit.attempt(lambda: read_open_claims(console)) or {},
+        is_by_spending=is_by_spending,
         agreement=agreement,
     )
 
@@ -90,9 +97,9 @@ def customers_csv(console: ConsoleContext, visit: PageRequest) -> Response:
 def _write_csv(console: ConsoleContext, sales: Selection, month: str) -> str:
     """Returns the text of the CSV file, with all customers sorted by name."""
     rows: list[dict[str, object]] = []
-    after = ""
+    after, claims = "", read_open_claims(console)
     while batch := console.lookup.page(after, limits.ROWS_PER_PAGE):
-        rows += _csv_rows(console, sales, batch)
+        rows += _csv_rows(console, sales, batch, claims)
         after = batch[-1].account
     rows.sort(key=lambda row: str(row["name"]).casefold())
     file = io.StringIO()
@@ -103,9 +110,12 @@ def _write_csv(console: ConsoleContext, sales: Selection, month: str) -> str:
 
 
 def _csv_rows(
-    console: ConsoleContext, sales: Selection, batch: Sequence[Customer]
+    console: ConsoleContext,
+    sales: Selection,
+    batch: Sequence[Customer],
+    claims: Mapping[bytes, int],
 ) -> list[dict[str, object]]:
-    """Returns a CSV row for each customer. An unreadable account has only its spending."""
+    """Returns a CSV row for each customer. An unreadable account has only spending and claims."""
     accounts = [each.id for each in batch]
     standings = read_standings(console, console.balances.read(accounts))
     spending = _spending(console, replace(sales, customers=accounts))
@@ -113,7 +123,7 @@ def _csv_rows(
     for customer in batch:
         standing = standings.get(customer.id, Standing())
         spent = spending.get(customer.id, SummaryRow())
-        amounts = {"spent": spent.net}
+        amounts = {"spent": spent.net, "open_claims": claims.get(customer.id, 0)}
         if standing.account:
             amounts |= {
                 "available": standing.account.available,

@@ -41,12 +41,24 @@ for (const input of document.querySelectorAll("[data-upload]")) {
   });
 }
 
-// Hides empty columns, and lines up decimal points. On a phone, each row of a wide table is a block
-// whose cells show their column's heading, unless the table names the columns to keep.
+const phone = matchMedia("(max-width: 40rem)");
+
+// Keeps a table within its box, so that no amount is cut off. At first its headings may wrap. If
+// that is not enough, each row becomes a block whose cells show their column's heading. On a phone,
+// that applies to every wide table, unless it names the columns to keep.
+function fit(table) {
+  const overflows = () => table.parentElement.scrollWidth > table.parentElement.clientWidth;
+  const isWide = table.tHead.querySelectorAll("th:not([hidden])").length > 3;
+  table.classList.remove("tight", "stacks");
+  table.classList.toggle("tight", overflows());
+  table.classList.toggle("stacks", (phone.matches && isWide && !table.dataset.phone) || overflows());
+}
+addEventListener("resize", () => document.querySelectorAll("table").forEach(fit));
+
+// Hides empty columns, and lines up decimal points.
 function arrange(table) {
   const rows = [...table.tBodies[0].rows];
   const onPhone = table.dataset.phone?.split(" ").map(Number);
-  let shown = 0;
   for (const heading of table.tHead.rows[0].cells) {
     const cells = rows.map((row) => row.cells[heading.cellIndex]).filter(Boolean);
     const isEmpty = cells.every((cell) => !cell.textContent.trim());
@@ -55,19 +67,17 @@ function arrange(table) {
       if (onPhone && !onPhone.includes(heading.cellIndex)) cell.classList.add("wide-only");
       cell.dataset.label = heading.textContent;
     }
-    shown += !isEmpty;
     const fractions = cells.flatMap((cell) => [...cell.querySelectorAll(".number data span")]);
     const width = Math.max(0, ...fractions.map((each) => each.getBoundingClientRect().width));
     for (const each of fractions) each.style.setProperty("--fraction", `${width}px`);
   }
-  table.classList.toggle("stacks", shown > 3 && !onPhone);
+  fit(table);
 }
 document.querySelectorAll("table").forEach(arrange);
 for (const details of document.querySelectorAll("details:has(table)")) {
   details.addEventListener("toggle", () => arrange(details.querySelector("table")));
 }
 
-const phone = matchMedia("(max-width: 40rem)");
 function foldFilters() {
   for (const details of document.querySelectorAll(".filters")) details.open = !phone.matches;
 }

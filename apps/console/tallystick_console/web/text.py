@@ -7,6 +7,7 @@ register any name on the ledger.
 import gettext
 import hashlib
 import io
+import re
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
@@ -71,7 +72,7 @@ def templates(language: str) -> Environment:
         "rounded": rounded,
         "shell": for_shell,
     }
-    environment.globals["asset_version"] = _asset_version()
+    environment.globals |= {"asset_version": _asset_version(), "has_word": has_word}
     return environment
 
 
@@ -80,6 +81,12 @@ def compile_templates() -> None:
     for environment in map(templates, LANGUAGES):
         for name in environment.list_templates():
             environment.get_template(name)
+
+
+def has_word(text: str, word: str) -> bool:
+    """Whether a text has a word, also capitalized. Chinese has no spaces around its words."""
+    forms = [each for each in (word, word[0].upper() + word[1:]) if each in text]
+    return any(re.search(rf"(?<![A-Za-z]){re.escape(x)}s?(?![A-Za-z])", text) for x in forms)
 
 
 def decimal(steps: int, exponent: int) -> str:

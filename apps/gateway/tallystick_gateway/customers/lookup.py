@@ -3,8 +3,9 @@
 Everything is found by permanent IDs, so a name that is used again never changes a past report.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
+from tallystick import AccountId
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.store import customers, key_lookups, members
 from tallystick_gateway.store.api_keys import ApiKey, ApiKeys, Ends
@@ -26,6 +27,14 @@ class Lookup:
 
     def search(self, text: str, start: int, size: int) -> list[Customer]:
         return customers.search(self._database, text, start, size)
+
+    def search_ranked(
+        self, text: str, start: int, size: int, amounts: Mapping[bytes, int]
+    ) -> list[Customer]:
+        return customers.search_ranked(self._database, text, start, size, amounts)
+
+    def accounts_named(self, name: str) -> list[AccountId]:
+        return customers.accounts_titled(self._database, name)
 
     def page(self, after: str, size: int) -> list[Customer]:
         return customers.page(self._database, after, size)

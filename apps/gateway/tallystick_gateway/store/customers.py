@@ -1,11 +1,11 @@
 """The gateway's customers: one row for each account that has had an API key. All of it blocks."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final, Self
 
-from sqlalchemy import or_
+from sqlalchemy import ColumnElement, or_, select
 
 from tallystick import AccountId, InvalidArgument
 from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
@@ -18,6 +18,7 @@ from tallystick_gateway.store.wanted import Wanted
 PAUSED: Final = "paused"
 CLOSING: Final = "closing"
 CLOSED: Final = "closed"
+_BY_NAME: Final = (CUSTOMERS.c.name, CUSTOMERS.c.account)
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,11 +169,27 @@ def page(database: Database, after: str, size: int | None) -> list[Customer]:
 
 def search(database: Database, text: str, start: int, size: int) -> list[Customer]:
     """Returns the customers whose names, contact or account contain a text, ordered by name."""
-    name, account = CUSTOMERS.c.name, CUSTOMERS.c.account
-    columns = name, account, CUSTOMERS.c.display_name, CUSTOMERS.c.contact
-    where = [or_(*(x.icontains(text, autoescape=True) for x in columns))] if text else []
-    rows = database.rows(CUSTOMERS, *where, order=[name, account], offset=start, limit=size)
+    rows = database.rows(CUSTOMERS, *_containing(text), order=_BY_NAME, offset=start, limit=size)
     return [*map(from_row, rows)]
+
+
+def search_ranked(
+    database: Database, text: str, start: int, size: int, amounts: Mapping[bytes, int]
+) -> list[Customer]:
+    """Like `search`, but the largest of `amounts`, which are by account, come first."""
+    by_id = {account.hex(): amount for account, amount in amounts.items()}
+    # Only the page's rows are decoded and authenticated.
+    query = select(CUSTOMERS.c.account).where(*_containing(text)).order_by(*_BY_NAME)
+    with database.connect() as connection:
+        accounts: list[str] = [*connection.scalars(query)]
+    page = sorted(accounts, key=lambda each: -by_id.get(each, 0))[start : start + size]
+    found = find_all(database, page)
+    return [found[each] for each in page if each in found]
+
+
+def _containing(text: str) -> list[ColumnElement[bool]]:
+    columns = (CUSTOMERS.c[each] for each in ("name", "account", "display_name", "contact"))
+    return [or_(*(x.icontains(text, autoescape=True) for x in columns))] if text else []
 
 
 def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
@@ -184,6 +201,14 @@ def accounts_named(database: Database, name: str) -> list[AccountId]:
     return [AccountId(bytes.fromhex(x["account"])) for x in database.rows(CUSTOMERS, name=name)]
 
 
+def accounts_titled(database: Database, name: str) -> list[AccountId]:
+    """Returns the accounts of the customers with this name, or else with this display name."""
+    if not (name and name.isprintable()):
+        return []
+    found = accounts_named(database, name)
+    return found or [from_row(each).id for each in database.rows(CUSTOMERS, display_name=name)]
+
+
 def account_of(database: Database, customer: str) -> AccountId | None:
     """Returns the account with this id, or that of the customer with this name.
 
@@ -192,9 +217,7 @@ def account_of(database: Database, customer: str) -> AccountId | None:
     """
     if re.fullmatch("[0-9a-fA-F]{32}", customer):
         return AccountId(bytes.fromhex(customer))
-    found = accounts_named(database, customer) if customer.isprintable() else []
-    if customer and customer.isprintable() and not found:
-        found = [from_row(x).id for x in database.rows(CUSTOMERS, display_name=customer)]
+    found = accounts_titled(database, customer)
     if len(found) > 1:
         raise InvalidArgument(f"Several customers are named {customer}. Pass the account's id.")
     return found[0] if found else None

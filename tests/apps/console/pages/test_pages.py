@@ -400,7 +400,7 @@ def test_the_books_claim_no_balance_under_a_mandate(shop, people):
     rows = {each["name"]: each for each in rows_of(seller.get("/books.csv"))}
     assert (steps(rows["unseen"]["usage"]), rows["unseen"]["closing_balance"]) == (cost, "")
     assert steps(rows["bob"]["closing_balance"]) == shop.balance("bob")
-    *moves, closing = map(steps, table(seller.page("/books"), "Balances")[-1][1:])
+    *moves, closing, _ = map(steps, table(seller.page("/books"), "Balances")[-1][1:])
     assert sum(moves) == closing
 
 
@@ -418,14 +418,13 @@ def test_customers_with_low_balances_are_listed(shop):
     pay = shop.hub.client.payments.transfer
     shop.run(pay(owner.account, shop.settings.top_up.account, rest, signer=owner.signer))
     seller = shop.staff("seller")
-    eventually(lambda: table(seller.page("/customers"), "Running low"))
-    assert [(x[0], x[3]) for x in table(seller.page("/customers"), "Running low")] == [
-        ("low", "1.0")
-    ]
-    assert [x[0] for x in table(seller.page("/overview"), "Running low")] == ["low"]
+    eventually(lambda: table(seller.page("/overview"), "Running low"))
+    low = table(seller.page("/overview"), "Running low")
+    assert [(x[0], x[3]) for x in low] == [("low", "1.0")]
+    assert "Running low" not in seller.page("/customers")
     assert [x[0] for x in table(seller.page("/customers", search="LO"), "All customers")] == [
         "logout",
-        "low",
+        "Low low",
     ]
 
 

@@ -146,7 +146,7 @@ def test_a_statement_leads_from_the_opening_to_the_closing_balance(shop):
         return [(label, steps(amount)) for _, label, amount in table(page, "Balance")]
 
     start = [("Opening balance", 0), ("Top-up", 100_000), ("Top-up", 5 * 10**8)]
-    calls, left = ("Calls, less refunds", 7 - lab.cost()), 500_100_007 - lab.cost()
+    calls, left = ("Net usage", 7 - lab.cost()), 500_100_007 - lab.cost()
     eventually(lambda: rows() == [*start, calls, ("Closing balance", left)])
     assert shop.run(shop.service.account(team.customer)).available == left
     lead = shop.visit(team.secret)
@@ -191,7 +191,7 @@ def test_a_grant_is_shown_with_its_share(shop):
     own = ("/account", "/account?period=30d", "/calls", "/keys")
     sellers = (f"/customers/{account}", f"/team?customer={account}", "/customers?search=grantee")
     for page in (*map(visitor.page, own), *map(shop.staff("seller").page, sellers)):
-        note = re.search(r"before grants: (\S+) .*? paid (\S+) .*? leaves (\S+)", text(page))
+        note = re.search(r"before grants: (\S+) .*? paid (\S+) .*? usage of (\S+)", text(page))
         assert [*map(steps, note.groups())] == [cost - 100, cost - 100 - paid, paid]
     assert steps(tile(visitor.page("/statement"), "Total")) == paid
 

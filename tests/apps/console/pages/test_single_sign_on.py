@@ -1,19 +1,17 @@
 """OpenID Connect on two replicas under a sub-path, with a provider that can fail and lie."""
 
-import json
 import re
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import httpx
 import pytest
 from joserfc import jwt
-from joserfc.jwk import OctKey, RSAKey
+from joserfc.jwk import OctKey
 from tests.apps.console.browsing import text
 from tests.apps.console.conftest import eventually
+from tests.apps.console.fake_provider import new_key, running_provider
 from tests.apps.console.replicas import browser, replicas
 
 from tallystick import ConfigurationError
@@ -31,45 +29,10 @@ TEAMS = {
 }
 
 
-class Handler(BaseHTTPRequestHandler):
-    """The authorization code is the ID token, and works any number of times."""
-
-    def do_GET(self):
-        own = self.server
-        names = "authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint"
-        found = {"issuer": own.issuer} | {each: f"{own.issuer}/{each}" for each in names}
-        if "userinfo" in self.path:
-            subject = jwt.decode(self.headers["authorization"].split()[1], own.key).claims["sub"]
-            found = {"sub": subject} | own.user_info.get(subject, {})
-        self.reply({"keys": [own.key.as_dict(private=False)]} if "jwks" in self.path else found)
-
-    def do_POST(self):
-        form = httpx.QueryParams(self.rfile.read(int(self.headers["content-length"])).decode())
-        self.reply({"access_token": form["code"], "token_type": "Bearer", "id_token": form["code"]})
-
-    def reply(self, body):
-        if not self.server.is_down:
-            self.send_response(200)
-            self.end_headers()
-            self.wfile.write(json.dumps(body).encode())
-
-    def log_message(self, *_):
-        pass
-
-
-def new_key():
-    return RSAKey.generate_key(2048, auto_kid=True)
-
-
 @pytest.fixture(scope="module")
 def provider():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.issuer = f"http://127.0.0.1:{server.server_port}"
-        server.key, server.is_down = new_key(), False
-        server.user_info = {}
-        threading.Thread(target=server.serve_forever).start()
+    with running_provider() as server:
         yield server
-        server.shutdown()
 
 
 @pytest.fixture(scope="module")

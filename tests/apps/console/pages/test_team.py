@@ -117,7 +117,7 @@ def test_seller_approves_only_the_takeover_that_it_saw(shop):
     lead.post("/team/takeover", code=other)
     assert seller.post(f"{path}/takeover", code=own).status_code == 303
     assert audit_log.page(shop.keys.database, 1)[0].action == "customer.taken_over"
-    assert "holds its own OWNER key" in seller.page(path)
+    assert "It holds the key that controls its money" in seller.page(path)
     assert "does not hold" in alert(lead.post("/team/members", member="ann"))
     assert shop.chat(key).status_code == 200
 

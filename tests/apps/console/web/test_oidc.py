@@ -1,6 +1,7 @@
 """Which answers of an identity provider log somebody in, and as whom. No request is sent."""
 
 import json
+import re
 import time
 
 import httpx
@@ -10,6 +11,7 @@ from joserfc import jwt
 from joserfc.jwk import ECKey
 from requests.adapters import HTTPAdapter
 from requests.utils import select_proxy
+from tests.apps.console.browsing import text
 from tests.apps.console.in_process import web
 from tests.apps.gateway.store.sample_teams import (
     id_of,
@@ -234,3 +236,12 @@ def test_a_bundle_of_requests_replaces_the_systems_cas():
     pool_for = ProviderSession().get_adapter(ISSUER).build_connection_pool_key_attributes
     found = [pool_for(request, verify)[1].get("ssl_context") for verify in (True, "ca.pem")]
     assert found == [http_settings(ISSUER, library="requests").tls, None]
+
+
+async def test_a_person_is_offered_only_their_own_roles(web, log_in):
+    web.render_pages()
+    page = (await log_in("sre rivals")).response.text
+    assert [*map(text, re.findall('<a class="button" href="[^"]*as=.*?</a>', page))] == [
+        "Operator",
+        "rival",
+    ]
