@@ -14,6 +14,7 @@ from tests.client.cluster_profile import open_market
 
 from tallystick import ArchiveUnavailable, Client
 from tallystick.reading.history import RecordPage
+from tallystick.texts.address_book import load_book
 from tallystick_cli.commands import netting_received
 from tallystick_cli.support import open_debts
 
@@ -115,9 +116,10 @@ def test_a_reference_belongs_to_one_wire(labs):
     ("line", "said"),
     [
         (received("b", 61, "a"), "a.due owes you nothing: b.due owes a.due 61.00 DUE"),
+        (received("b", 5, "a"), "Open for you: nothing"),
         (received("a", 5, "c"), "Open for you: b.due owes a.due 61.00 DUE"),
         (received("a", "61.000000001", "b"), "more than is open"),
-        (received("a", 0, "b"), "zero"),
+        (received("a", 0, "b"), "A wire of zero"),
         (f"{received('a', 61, 'b')} -k b", "does not own a.due"),
         (f"{received('a', 61, 'b')} -k audit", "does not own a.due"),
         (received("a", 61, "b").replace(" DUE", ""), "has no unit"),
@@ -292,6 +294,29 @@ def test_a_similar_reference_with_another_sender_or_amount_is_a_new_wire(labs):
     labs.do(received("a", 15, "b", "ab12"))
     labs.do(received("a", 14, "b", "'ab 12'"), received("a", 15, "c", "AB12"))
     assert labs.balances() == [47, -32, -15]
+    assert "for 15.00 DUE from c.due" in labs.refused(received("a", 15, "b", "AB12"))
+
+
+def test_an_incoming_transfer_with_the_reference_is_no_record_of_the_wire(labs):
+    labs.settle("b a 61")
+    labs.do("transfer b.due a.due 15 DUE --reference ref-1", received("a", 15, "b"))
+    assert labs.balances() == [61, -61, 0]
+
+
+def test_a_sender_is_an_accounts_name_or_id_before_it_is_an_owner(labs):
+    labs.settle("b a 61", "c a 30")
+    book = load_book(Path())
+    book.accounts["b"] = book.accounts["c.due"]
+    book.save()
+    for number, sender in enumerate(("b", book.accounts["b"].id.hex()), 1):
+        labs.do(f"netting received a.due {number} DUE --from {sender} --reference {number}")
+    assert labs.balances() == [88, -61, -27]
+
+
+def test_a_recipient_without_credit_is_sent_to_the_clearing_house(labs):
+    labs.settle("b a 61")
+    labs.do("transfer a.due c.due 61 DUE", "credit a.due 0 DUE")
+    assert "raise your limit" in labs.refused(received("a", 24, "b"), 3)
 
 
 @pytest.mark.parametrize("reference", ["'0 0'", "'- 5'"])

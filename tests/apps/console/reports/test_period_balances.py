@@ -9,7 +9,7 @@ import pytest
 from tallystick import Kind
 from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements.exports.invoice import Sum
-from tallystick.statements.reports import Selection
+from tallystick.statements.reports import Group, Selection
 from tallystick_console.reports import period_balances
 
 ANN, BOB, SHOP, FLOAT, LAB = b"ann", b"bob", b"shop", b"float", b"lab"
@@ -33,26 +33,40 @@ def known(floats):
     return period_balances.Counterparties(floats, DEBITS, lambda account: account == BOB)
 
 
-def entry(at, kind, other, amount, cited=0, reference=0):
+def entry(at, kind, other, amount, cited=0, reference=0, grant=b""):
     side = Side.CREDIT if amount > 0 else Side.DEBIT
     fields = at, 0, at, 0, kind.name, side, 0, 1, abs(amount), Authority.PAYER, other
-    postings = [Posting(*fields, cited=cited, reference=reference)]
+    postings = [Posting(*fields, cited=cited, reference=reference, grant=grant)]
     return SimpleNamespace(sequence=at, timestamp_ns=at, kind=kind, postings=postings)
 
 
+COLUMNS = (900, 500, 200, 30, -6, 1_224)
+
+
 @pytest.mark.parametrize(
-    ("paid_elsewhere", "max_records", "expected"),
+    ("paid_elsewhere", "max_records", "situation", "expected"),
     [
-        (0, 7, (900, 500, 200, 30, -6, 1_224)),
-        (1, None, (900, 500, 200, 30, -7, 1_223)),
-        (1, 7, None),
+        (0, 7, "", COLUMNS),
+        (1, None, "", (900, 500, 200, 30, -7, 1_223)),
+        (1, 7, "", None),
+        (0, 7, "our clock is behind", COLUMNS),
+        (0, 7, "the cache is behind", None),
+        (0, 7, "the cache is behind, but explains the totals", COLUMNS),
+        (1, 8, "a later transfer has the same amount", None),
+        (1, 7, "the totals are hidden", COLUMNS),
     ],
 )
-def test_each_movement_is_in_one_column(monkeypatch, paid_elsewhere, max_records, expected):
+def test_each_movement_is_in_one_column(
+    monkeypatch, paid_elsewhere, max_records, situation, expected
+):
+    """The whole history exceeds `max_records`, so None means that the transfers did not suffice."""
     entries = [entry(*x) for x in sorted([*HISTORY, (15, Kind.CAPTURE, LAB, -paid_elsewhere, 0)])]
+    later = [entry(60, Kind.TRANSFER, LAB, -1)] if "later" in situation else []
 
     def history(_, wanted=None, **__):
-        return [x for x in entries if x.kind in (wanted.kinds or Kind)] if wanted else entries[::-1]
+        if wanted is None:
+            return entries[::-1]
+        return [each for each in entries + later if each.kind in (wanted.kinds or Kind)]
 
     def payments(_, selection):
         charged = sum(x for at, x in CHARGES.items() if at < selection.to_ns)
@@ -60,11 +74,11 @@ def test_each_movement_is_in_one_column(monkeypatch, paid_elsewhere, max_records
 
     monkeypatch.setattr(period_balances, "read_own_payments", payments)
     monkeypatch.setattr(period_balances, "postings_of", lambda found, *_, **__: found)
-    client = Mock(history=history, now_ns=lambda: 50)
-    follower = Mock(incomplete_reason=lambda _: "")
-    client.accounts.get.return_value = Mock(
-        credits_posted=1_594, debits_posted=378 + paid_elsewhere
-    )
+    client = Mock(history=history, now_ns=lambda: 0 if "clock" in situation else 50)
+    follower = Mock(incomplete_reason=lambda _: "behind" if "cache" in situation else "")
+    debits = 398 if "explains" in situation else 378 + paid_elsewhere
+    row = Mock(credits_posted=1_594, debits_posted=debits)
+    client.accounts.get.return_value = None if "hidden" in situation else row
     reader = period_balances.BalanceReader(
         client, follower, Selection([SHOP], 10, 20), known([FLOAT.hex()])
     )
@@ -107,6 +121,21 @@ def test_a_returned_transfer_counts_once_although_an_old_cache_has_it_as_a_refun
     assert (found.refunds, found.closing) == (0, -70)
 
 
+def test_a_customers_earnings_from_a_provider_are_no_refund(monkeypatch):
+    row = Mock(credits_posted=5, debits_posted=0)
+    found = read_balances(monkeypatch, [entry(11, Kind.CAPTURE, SHOP, 5)], Sum(), row)
+    assert (found.refunds, found.other) == (0, 5)
+
+
+def test_own_payments_leave_out_what_others_paid_for_a_customer():
+    paid = {(SHOP, ANN): 1, (LAB, ANN): 20, (SHOP, b"grant"): 300}
+    sums = {
+        Group(b"", customer=ANN, provider=provider, counterparty=payer): Sum(charged=amount)
+        for (provider, payer), amount in paid.items()
+    }
+    assert period_balances.own_payments(sums) == {ANN: Sum(charged=21)}
+
+
 def moved(at, other, amount, reference=0):
     return entry(at, Kind.TRANSFER, other, amount, reference=reference)
 
@@ -139,6 +168,7 @@ INVOICES = {
     "a debt forgiven by the seller": ([IN_DEBT, moved(11, SHOP, 20)], -20),
     "a refund by another seller": ([used(1, 20, LAB), refund(11, LAB, 20, 1)], -20),
     "a grant's funds return": ([IN_DEBT, entry(11, Kind.CLAW_BACK, b"grant", 20)], -20),
+    "a sponsor's refund": ([entry(2, Kind.REFUND, LAB, 30, 1, grant=b"grant"), used(12, 30)], 0),
     "only transfers": ([moved(11, LAB, 50), used(12, 12)], 12),
     "earlier transfers": ([moved(1, LAB, 50), refund(2, SHOP, 4, 0), used(12, 54)], 54),
     "a transfer and its reverse": ([moved(1, LAB, 50), moved(12, LAB, -50)], 0),
