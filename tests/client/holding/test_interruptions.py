@@ -193,6 +193,7 @@ async def test_a_release_pays_for_the_postponed_prompt(market, call, money, kind
         await postpone_a_prompt(hold)
         await hold.observe_usage(last)
         await hold.release()
+        assert money()[0] == max(paid, 8)  # only the periodic capture can be an excess to refund
     assert money() == (paid, 0)
     assert market.cluster.ledger.state.holds[hold.id].status is HoldStatus.RELEASED
 
