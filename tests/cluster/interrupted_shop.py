@@ -28,6 +28,8 @@ from tallystick_node.peers.identity import INCARNATION_FILE
 
 USD = 10**9
 PROMPT = [{"role": "user", "content": "word " * 9_000}]  # 10,000 tokens at the fixed rate
+# A call holds about 0.136 USD.
+BUDGETS = {"with a budget": "0.5", "with a tight budget": "0.2"}
 _TOKEN = "0123456789abcdef" * 4
 _SCRIPT = {"prompt_tokens": 10_000, "cached_tokens": 9_900, "tokens": 50, "counts": "end"}
 _BANDED_ROUTE = """
@@ -107,7 +109,8 @@ class InterruptedShop(ShiftedShop):
         name = f"customer{self._count}"
         if kind == "under a mandate":
             return self._add_mandated(name)
-        added = self._admin("customers", name=name, managed=True)
+        budget = {"monthly_limit": BUDGETS[kind]} if kind in BUDGETS else {}
+        added = self._admin("customers", name=name, managed=True, **budget)
         account = AccountId(bytes.fromhex(added["account"]))
         ratio = Decimal({"on trial": "1", "with a subsidy": "0.25"}.get(kind, "0"))
         with self.ledger("treasury") as treasury, self.ledger("shop") as seller:

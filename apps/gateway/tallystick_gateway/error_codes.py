@@ -78,8 +78,8 @@ CALL_ERRORS: Final = {
         "memory."
     ),
     (429, "upstream_busy"): (
-        "The model server is busy. The response has the server's `Retry-After`, its status, which "
-        "may also be 503, and its code if there is one."
+        "The model server is busy. The response has the server's `Retry-After` up to 59 s, its "
+        "status, which may also be 503, and its code if there is one."
     ),
     (431, "headers_too_large"): "The headers exceed 32 KiB.",
     (499, "client_disconnected"): (

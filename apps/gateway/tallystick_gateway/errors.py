@@ -15,6 +15,7 @@ TallystickError
 │   └── CodeNotFound, CodeUsed, CodeExpired
 ├── JournalFull              the journal cannot be written
 ├── FundsBusy                the customer's other calls hold the money
+├── ClaimAwaitsFunds         a `ClaimOpen` that the gateway ends once the customer has the funds
 ├── Throttled                a signer has used up its own quota on the ledger
 ├── CardPending              a route with length bands has no rate card for this call yet
 ├── PaymentRefused           an x402 payment does not pay for the call
@@ -27,11 +28,13 @@ TallystickError
 import logging
 import traceback
 from collections.abc import Mapping
+from math import ceil
 from types import MappingProxyType
 from typing import Final, Self
 
-from tallystick import ConfigurationError, TallystickError, Unpriced
+from tallystick import ClaimOpen, ConfigurationError, TallystickError, Unpriced
 from tallystick.prices.errors import UnpricedReason
+from tallystick_gateway import limits
 from tallystick_gateway.server_faults import Outage, ServerFault, VendorLimit
 
 __all__ = [
@@ -189,6 +192,10 @@ class FundsBusy(TallystickError):  # noqa: N818 - as above
         super().__init__("The funds are still on hold for other requests.")
 
 
+class ClaimAwaitsFunds(ClaimOpen):
+    """Open claims block a hold, and the gateway will pay them once the customer has the funds."""
+
+
 class Throttled(TallystickError):  # noqa: N818 - as above
     """The ledger is temporarily rejecting this signer's envelopes because the signer exceeded its
     quota.
@@ -308,6 +315,11 @@ class MemoryBusy(UpstreamError):  # noqa: N818 - as above
         message = "The gateway has too little memory for this response. Retry in a moment."
         super().__init__(429, "gateway_overloaded", message, headers={"Retry-After": "1"})
         self.is_callers = is_callers
+
+
+def retry_after_header(wait_s: float) -> dict[str, str]:
+    """Returns the `Retry-After` header for a wait, within the range that all clients obey."""
+    return {"Retry-After": str(max(1, ceil(min(wait_s, limits.MAX_CLIENT_RETRY_AFTER_S))))}
 
 
 def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:

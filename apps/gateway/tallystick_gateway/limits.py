@@ -53,7 +53,8 @@ CLOSE_WAIT_S: Final = 10.0
 # After the seller's failure, an estimated prompt that exceeds a threshold by less than this is
 # lowered to it. The fixed rates overestimate English prose by up to an eighth.
 REBATE_MARGIN_PERCENT: Final = 25
-# A customer may be able to provoke a failure, so it gets only this many rebates in any such period.
+# A request can crash a model server, so a customer gets only this many rebates in any such period.
+# Those for the gateway's own stop or death do not count.
 MAX_REBATES: Final = 3
 REBATE_PERIOD_S: Final = 3_600
 # How long a call waits for its customer's claims to end. A younger claim may be one that a worker
@@ -87,9 +88,6 @@ CARD_RETRY_S: Final = 3_600
 SPARE_CARDS: Final = 8
 # Models with length bands leave fewer, because their prices cannot change without a card.
 SPARE_CARDS_FOR_BANDS: Final = 2
-# OpenAI's and Anthropic's clients ignore a longer `Retry-After`. Their two retries then outlast the
-# notice period of a card.
-MAX_CARD_RETRY_AFTER_S: Final = 60
 # A card that is still missing this long after a change of prices could not be published.
 CARD_OVERDUE_S: Final = 40
 # Holds that one call tries while cards replace each other. The gateway's clock and the ledger's
@@ -97,6 +95,10 @@ CARD_OVERDUE_S: Final = 40
 MAX_CARD_ATTEMPTS: Final = 3
 # How long it is remembered that no rate card prices a model.
 UNPRICED_CACHE_S: Final = 1.0
+
+# The longest `Retry-After` that a client gets. The Vercel AI SDK ignores 60 s or more, and
+# Anthropic's client would sleep for days. Two retries still outlast the notice period of a card.
+MAX_CLIENT_RETRY_AFTER_S: Final = 59
 
 # --- Routing
 
@@ -145,6 +147,8 @@ UNLISTED_TEST_S: Final = 900.0
 # How often a worker reads the others' findings, and how long a finding lasts without new evidence.
 FINDINGS_EVERY_S: Final = 3.0
 FINDING_LIFE_S: Final = 7 * 86_400
+# The problems of each check that are listed. More would help nobody who reads them.
+MAX_LISTED_PROBLEMS: Final = 100
 # Only a hold shows that the ledger has disk space again, so without calls the problem ends by time.
 LEDGER_FULL_S: Final = 600.0
 # With less free disk space, neither the journal nor SQLite can be relied on to grow.
@@ -268,7 +272,7 @@ MAX_UNCHARGED: Final = 1_000
 
 # --- Counting
 
-# After a disconnect, the upstream response is read this much longer for its final usage.
+# After a disconnect or an abort, the response is read this much longer for its final usage.
 DRAIN_S: Final = 2.0
 # If a cache discount is at stake, it is read for the first time plus what a slow model needs for
 # output of the same value, and for the second time at most.
@@ -417,6 +421,8 @@ STALE_CONNECTION_S: Final = 1.0
 # Timeout of a health check, and how long its result is reused.
 UPSTREAM_CHECK_S: Final = 2.0
 UPSTREAM_CHECK_CACHE_S: Final = 1.0
+# How soon a server that has failed to list its loaded models is asked again.
+CONTEXT_RETRY_S: Final = 10.0
 # A seller waits for these. Three requests of a discovery must fit into CONSOLE_TIMEOUT_S.
 DISCOVERY_S: Final = 15.0
 TEST_CALL_S: Final = 45.0  # the server may have to load the model

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from tallystick_gateway import server_problems
+from tallystick_gateway import claim_problems, server_problems
 from tallystick_gateway.wording import Wording
 
 _CHANGING_VALUES: Final = {
@@ -36,7 +36,6 @@ _NEW_FLOAT_KEY: Final = "tallystick top-up init --new-key --daily %(needed)s -k 
 _REFILL: Final = "tallystick issue %(account)s %(needed)s"
 _REFILL_CURE: Final = "Fill the float with the issuer's key (in a shop, bring back `keys/`):"
 _WAIT: Final = "There is nothing to do. This notice ends by itself."
-_WAIVE: Final = "tallystick claim waive %(claim)s -k %(owner)s"
 _CANCEL: Final = "tallystick top-up cancel --source %(source)s --id %(id)s"
 
 
@@ -422,41 +421,14 @@ class ProblemKind(Enum):
         _NEW_FLOAT_KEY,
     )
 
-    WAIVER_REFUSED = Wording(
-        "The calls of %(customer)s are refused because of a claim of %(amount)s, which its grants "
-        "would have paid. The ledger has refused the gateway's waiver: %(reason)s.",
-        "Waive it with your OWNER key (in a shop, bring back `keys/`):",
-        _WAIVE,
-    )
-    CLAIM_OPEN = Wording(
-        "The calls of %(customer)s are refused because of a claim of %(amount)s, which the gateway "
-        "does not pay for it.",
-        "A customer with its own key pays with `tallystick claim pay %(claim)s`. Or waive the "
-        "claim with your OWNER key (in a shop, bring back `keys/`):",
-        _WAIVE,
-    )
-    PROVIDER_CLAIM_OPEN = Wording(
-        "The calls of %(customer)s to %(provider)s are refused because of a claim of %(amount)s, "
-        "which the gateway does not pay for it.",
-        "A customer with its own key pays with `tallystick claim pay %(claim)s`. Otherwise ask the "
-        "provider to run:",
-        "tallystick claim waive %(claim)s",
-    )
-    CLAIM_AWAITS_FUNDS = Wording(
-        "After an outage, %(customer)s owes %(provider)s %(amount)s for a call, and gets no calls "
-        "there until that is paid.",
-        "The gateway pays the claim once the customer has the funds. The provider can instead run "
-        "`tallystick claim waive %(claim)s`.",
-        is_dismissible=True,
-    )
-    REFUND_REFUSED = Wording(
-        "After an outage, %(customer)s has paid %(amount)s that its grants would have paid. The "
-        "ledger has refused the gateway's refund: %(reason)s.",
-        "Make sure that your account has the amount, and refund it with your OWNER key (in a shop, "
-        "bring back `keys/`):",
-        "tallystick refund %(receipt)s %(amount)s -k %(owner)s",
-        is_dismissible=True,
-    )
+    WAIVER_REFUSED = claim_problems.WAIVER_REFUSED
+    CLAIM_OPEN = claim_problems.CLAIM_OPEN
+    PROVIDER_CLAIM_OPEN = claim_problems.PROVIDER_CLAIM_OPEN
+    CLAIM_AWAITS_FUNDS = claim_problems.CLAIM_AWAITS_FUNDS
+    CLAIMS_LEFT_OUT = claim_problems.CLAIMS_LEFT_OUT
+    PROVIDER_CLAIMS_LEFT_OUT = claim_problems.PROVIDER_CLAIMS_LEFT_OUT
+    EXPIRED_HOLDS_COUNT = claim_problems.EXPIRED_HOLDS_COUNT
+    REFUND_REFUSED = claim_problems.REFUND_REFUSED
     CALLS_UNCHARGED = Wording(
         "Some calls were served but could not be charged, the latest at %(time)s UTC.",
         "They stay free. This notice ends after four days. To see the calls and the reasons, run:",
@@ -544,6 +516,11 @@ class ProblemKind(Enum):
         "The grant %(grant)s %(state)s.",
         "Ask its sponsor to run:",
         "tallystick grant renew %(grant)s",
+    )
+
+    PROBLEMS_LEFT_OUT = Wording(
+        "This list leaves out further problems of the kinds above: %(count)s.",
+        "They appear as the listed problems end.",
     )
 
     @property

@@ -7,7 +7,7 @@
 | the ledger or the database is unreachable, or the journal cannot be written | 503 |
 """
 
-from math import ceil
+from math import inf
 from typing import Final
 
 from tallystick import (
@@ -30,16 +30,17 @@ from tallystick import (
     UnknownKey,
     Unpriced,
 )
-from tallystick_gateway import limits
 from tallystick_gateway.errors import (
     ApiError,
     CardPending,
+    ClaimAwaitsFunds,
     DatabaseUnavailable,
     FundsBusy,
     JournalFull,
     PaymentRefused,
     Throttled,
     drop_frames,
+    retry_after_header,
 )
 from tallystick_gateway.server_faults import Outage
 
@@ -49,9 +50,10 @@ _ENDED: Final = (
     "This API key's mandate has expired or was cancelled. Give a new one, and ask the seller to "
     "attach it."
 )
+_OWES: Final = "Your account owes the provider: see the open claim in /v1/balance."
+_CLAIM_AWAITS_FUNDS: Final = f"{_OWES} It is paid once you add funds."
 _CLAIM_OPEN: Final = (
-    "Your account owes the provider: see the open claim in /v1/balance. If the seller manages your "
-    "account, add funds. Otherwise run `tallystick claim pay`."
+    f"{_OWES} If you have your account's key, run `tallystick claim pay`. Otherwise ask the seller."
 )
 _EXPIRED: Final = {
     "MANDATE_ENDED": _ENDED,
@@ -103,13 +105,13 @@ def quote_limit() -> ApiError:
         "This call needs a new price quote, but you have reached the ledger's limit of 64 quotes, "
         "or its limit on open holds. A quote is kept for up to three weeks. Ask the seller to "
         "publish a rate card.",
-        60,
+        inf,
         "ledger_cap_reached",
     )
 
 
 def rate_limited(message: str, retry_after_s: float = 1, code: str = "") -> ApiError:
-    headers = {"Retry-After": str(max(1, ceil(retry_after_s)))}
+    headers = retry_after_header(retry_after_s)
     return ApiError(429, code or "rate_limit_exceeded", message, headers=headers)
 
 
@@ -145,13 +147,13 @@ def internal_error() -> ApiError:
 
 def shutting_down() -> ApiError:
     error = ApiError(503, "shutting_down", "The gateway is stopping.", headers=_RETRY_SOON)
-    return error.caused_by(Outage.GATEWAY)
+    return error.caused_by(Outage.STOP)
 
 
 def hold_expired() -> ApiError:
     """Returns the error for an expiring hold. A refused renewal has forgone the rebate."""
     error = ApiError(503, "hold_expired", "The call's hold could not be renewed.")
-    return error.caused_by(Outage.GATEWAY)
+    return error.caused_by(Outage.STOP)
 
 
 def no_price() -> ApiError:
@@ -167,9 +169,8 @@ def card_pending(wait_s: float | None) -> ApiError:
         "This model's rate card is not in effect yet. Until then, only short prompts without "
         "images or files are served."
     )
-    longest_s = limits.MAX_CARD_RETRY_AFTER_S
-    retry_after_s = longest_s if wait_s is None else min(longest_s, ceil(wait_s) + 1)
-    return ApiError(503, "no_price", message, headers={"Retry-After": str(retry_after_s)})
+    headers = retry_after_header(inf if wait_s is None else wait_s + 1)
+    return ApiError(503, "no_price", message, headers=headers)
 
 
 def payment_required(code: str, message: str) -> ApiError:
@@ -251,7 +252,7 @@ def _customer_refusal(error: TallystickError) -> ApiError | None:
         return rate_limited(error.message, error.retry_after_s)
     if isinstance(error, CapExceeded):
         message = "You have reached the ledger's limit on open holds. Retry later."
-        return rate_limited(message, 60, "ledger_cap_reached")
+        return rate_limited(message, inf, "ledger_cap_reached")
     for kinds, code, message in (
         (LimitExceeded, "limit_reached", error.message),
         (FundsRefused, "insufficient_funds", "The balance is too low."),
@@ -261,6 +262,7 @@ def _customer_refusal(error: TallystickError) -> ApiError | None:
             "The mandate or signing key that pays for this request is exhausted or invalid.",
         ),
         (AccountRefused, "not_permitted", "An account is frozen or closed."),
+        (ClaimAwaitsFunds, "not_permitted", _CLAIM_AWAITS_FUNDS),
         (ClaimOpen, "not_permitted", _CLAIM_OPEN),
     ):
         if isinstance(error, kinds):

@@ -1,6 +1,7 @@
 """Why a model server fails a valid call. Each cause has its own cure."""
 
 from enum import Enum, auto
+from typing import Final
 
 
 class ServerFault(Enum):
@@ -19,6 +20,9 @@ class ServerFault(Enum):
     BAD_RESPONSE = auto()
 
 
+SILENT_FAULTS: Final = frozenset({ServerFault.TIMEOUT, ServerFault.STALL})
+
+
 class VendorLimit(Enum):
     """What an exceeded limit counts, according to the text of the vendor's error."""
 
@@ -30,5 +34,6 @@ class VendorLimit(Enum):
 class Outage(Enum):
     """What interrupted a call. A request can provoke errors and limits, so those are no outages."""
 
-    GATEWAY = auto()  # it stopped, stalled, or lost its disk or the ledger
+    STOP = auto()  # the gateway was stopped or suspended, or has lost the ledger
+    GATEWAY = auto()  # it lagged, or lost its disk
     SERVER = auto()  # the model server's connection broke or timed out

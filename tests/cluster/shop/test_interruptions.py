@@ -2,6 +2,7 @@
 the interrupted call costs no more than the completed one would.
 """
 
+import json
 import re
 import shlex
 from contextlib import closing
@@ -13,7 +14,8 @@ from tests.apps.gateway import postgresql
 from tests.apps.gateway.monitoring.cures import words_of
 from tests.cluster.interrupted_shop import USD, InterruptedShop, completed_cost
 
-from tallystick import LimitOf, read_key_file
+from tallystick import LimitOf, Overrun, read_key_file
+from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
@@ -22,6 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600
 SHORT, LONG, TWO_DAYS = 20, 15 * 60 + 5, 2 * 86_400  # LONG outlasts a hold
 PREPAID, TRIAL, SUBSIDY = "prepaid", "on trial", "with a subsidy"
 CREDIT, MANDATE = "on credit", "under a mandate"
+BUDGET, TIGHT_BUDGET = "with a budget", "with a tight budget"
 # What the interrupted call costs: three or four tokens after a cached prompt, the whole call, or
 # nothing. The estimate of a prompt can differ from its count by a token.
 PART, WHOLE, FREE = range(9_999 * 300 + 45_000, 10_001 * 300 + 60_001), [completed_cost()], [0]
@@ -101,11 +104,13 @@ def row(*values):
         row(gateway_killed, LONG, SUBSIDY, PART),
         row(gateway_killed, LONG, CREDIT, PART),
         row(gateway_killed, LONG, MANDATE, PART),
+        row(gateway_killed, LONG, BUDGET, PART),
         row(gateway_killed, TWO_DAYS, PREPAID, FREE),
         row(ledger_down, SHORT, MANDATE, WHOLE),
         row(ledger_down, LONG, TRIAL, WHOLE),
         row(ledger_down, LONG, SUBSIDY, WHOLE),
         row(ledger_down, LONG, PREPAID, WHOLE),
+        row(ledger_down, LONG, BUDGET, WHOLE),
         row(ledger_down, TWO_DAYS, TRIAL, FREE),
         row(model_server_down, SHORT, CREDIT, PART),
         row(model_server_down, LONG, TRIAL, PART),
@@ -149,6 +154,59 @@ def test_the_next_call_is_served(request, monkeypatch, happens, seconds, kind, c
     eventually(lambda: needs_a_person() == [ProblemKind.CALLS_UNCHARGED] * (costs is FREE))
     if costs is FREE:
         assert shop.uncharged()[0]["time"] > shop.now_ns() / 1e9 - 600
+
+
+@pytest.mark.parametrize("cure", ["wait", "raise the budget"])
+def test_a_budget_that_an_expired_hold_fills_is_explained_until_its_cure(sqlite_shop, cure):
+    shop, customer = sqlite_shop, sqlite_shop.add_customer(TIGHT_BUDGET)
+
+    def notices():
+        status = json.loads(shop.run("gateway status --json"))["problems"]
+        return [each for each in status if f" {customer.name}, until" in each]
+
+    with shop.running_call(customer) as lines:
+        gateway_killed(shop, lines, LONG)
+    shop.wait_until_charged()
+    refused = shop.chat(customer)
+    cause = re.match("Holds that expired .* until (.*?) UTC", refused.json()["error"]["message"])
+    assert (refused.status_code, refused.headers["Retry-After"]) == (429, "59")
+    eventually(notices)
+    assert cause[1] in notices()[0]
+    left_s = (parse_instant(cause[1]) - shop.now_ns()) // 10**9
+    shop.pass_seconds(left_s - 60)
+    assert shop.chat(customer).status_code == 429
+    if cure == "wait":
+        shop.pass_seconds(62)
+    else:
+        shop.run(f"gateway customer budget {customer.name} --monthly '0.4 USD'")
+    eventually(lambda: shop.chat(customer).status_code == 200)
+    assert shop.paid_by(customer) - completed_cost() in PART
+    shop.pass_seconds(62)
+    eventually(lambda: not notices())
+
+
+def test_the_claims_that_the_list_leaves_out_can_be_listed(sqlite_shop):
+    shop, customer = sqlite_shop, sqlite_shop.add_customer(MANDATE)
+    with shop.ledger("shop") as seller:
+        terms = seller.cards.current("shop", "banded").terms(
+            "banded", overrun=Overrun.DEBT, debt_limit=USD
+        )
+        account = seller.accounts.open("USD", signer=customer.owner).id
+        seller.payments.transfer(customer.account, account, 103, signer=customer.owner)
+        wanted = account, "gateway.USD", 1
+        holds = [
+            seller.holds.reserve(*wanted, terms=terms, signer=customer.owner).id for _ in range(103)
+        ]
+        for hold in holds:
+            seller.holds.capture_usage(hold, "input=1", final=True)
+        eventually(lambda: ProblemKind.CLAIMS_LEFT_OUT in shop.problems())
+        problem = shop.problems()[ProblemKind.CLAIMS_LEFT_OUT]
+        listed = shop.run(shlex.join([*words_of(problem), "--json"]))
+        assert all(each.hex() in listed for each in holds)
+        eventually(lambda: shop.problems()[ProblemKind.CLAIMS_LEFT_OUT].values["count"] == "3")
+        for hold in holds:
+            seller.claims.waive(hold)
+    eventually(lambda: ProblemKind.CLAIMS_LEFT_OUT not in shop.problems())
 
 
 def test_a_claim_is_shown_until_a_top_up_pays_it(sqlite_shop):

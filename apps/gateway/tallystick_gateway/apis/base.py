@@ -145,6 +145,7 @@ class Request:
         id: The hold's id in hexadecimal, once there is one. It is sent upstream as the request id.
         max_file_tokens: By how much PDFs may raise the server's count beyond the usual bound.
         share: The budgets for its responses.
+        is_for_ollama: Whether its server has been identified as Ollama.
     """
 
     api: "Api"
@@ -169,6 +170,7 @@ class Request:
     min_cap: int = 0
     unused_meter: Meter | None = None
     priced_meters: Container[Meter] = ()
+    is_for_ollama: bool = False
 
     @property
     def output_bound(self) -> int:
@@ -532,6 +534,15 @@ class ResponseParser(ABC):
             UpstreamError: The event is an error, or is malformed.
         """
         raise malformed_response()
+
+    @property
+    def awaits_prompt_usage(self) -> bool:
+        """Whether a cache hit can still be reported after an abort."""
+        return False
+
+    def read_after_abort(self, _: bytes, /) -> bool:
+        """Takes only the prompt's counts from a later event, and returns whether to read on."""
+        return False
 
     @abstractmethod
     def read_body(self, data: bytes) -> bytes:

@@ -256,6 +256,16 @@ class ChatReader(ResponseParser):
             return b""
         return self._forward(chunk, finishes=finishes)
 
+    @property
+    def awaits_prompt_usage(self) -> bool:
+        return not self._tracker.knows_cache_hit
+
+    def read_after_abort(self, data: bytes) -> bool:
+        if data == DONE:
+            return False
+        self._add_prompt_usage(self._parse_without_cost(data))
+        return self.awaits_prompt_usage
+
     def read_body(self, data: bytes) -> bytes:
         body = self._parse_without_cost(data)
         self.count(body, is_whole=True)
@@ -313,7 +323,7 @@ class ChatReader(ResponseParser):
                 raise malformed_response()
             if reason := choice.get("finish_reason"):
                 if reason in ABORT_REASONS or choice.get("native_finish_reason") in ABORT_REASONS:
-                    self._add_prompt_usage(as_object(_usage_of(chunk)))
+                    self._add_prompt_usage(chunk)
                     raise CallAborted
                 if reason == "error":
                     raise upstream_error(self._request.route, self._request.model, choice)
@@ -398,9 +408,10 @@ class ChatReader(ResponseParser):
             self._tracker.add_usage(usage, choice)
             self.has_begun = self.has_begun or self._tracker.output_tokens > 0
 
-    def _add_prompt_usage(self, usage: Json) -> None:
+    def _add_prompt_usage(self, chunk: Json) -> None:
         """Keeps a cache hit that is reported with output that the client does not get."""
-        if usage and self._request.prompts == 1:
+        covers_all_prompts = self._request.prompts == 1 or not chunk.get("choices")
+        if covers_all_prompts and (usage := as_object(_usage_of(chunk))):
             self._tracker.add_usage(usage, prompt_only=True)
 
     def _text_of(self, choice: Json, index: int) -> str:

@@ -336,7 +336,8 @@ class MessageReader(ResponseParser):
         elif kind == "message_start":
             self._body = as_object(event.get("message"))
             self._body["model"] = self._request.model
-            self._add_usage(self._body.get("usage"))
+            if not self._request.is_for_ollama:  # which guesses from the size of all messages
+                self._add_usage(self._body.get("usage"))
             if self._usage:
                 self._body["usage"] = self._usage
         elif kind == "message_delta":

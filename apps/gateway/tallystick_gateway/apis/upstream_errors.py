@@ -12,7 +12,7 @@ from typing import Final
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object
-from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.errors import UpstreamError, retry_after_header
 from tallystick_gateway.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.settings import Route
 
@@ -133,13 +133,14 @@ def upstream_error(
         # Clients do not retry after a code that usually means an empty account.
         is_misleading = _ACCOUNT_CODE.search(_name(route, error.get("code")) or "")
         status, body = 429, {} if is_misleading else {"code": error.get("code")}
-    converted = _convert(route, model, body, status, retry_after)
+    wait_s = _seconds_of(retry_after)
+    converted = _convert(route, model, body, status, wait_s)
     converted.is_refusal = 400 <= status < 500
     text = str(error)[: limits.MAX_ERROR_BYTES]
-    converted.server_status, converted.retry_after_s = status, _seconds_of(retry_after)
+    converted.server_status, converted.retry_after_s = status, wait_s
     converted.fault = _account_fault(status, text) if converted.is_denial else _fault(status, text)
-    if status == 402 and converted.retry_after_s:  # running calls hold the seller's credit
-        converted.headers = {**converted.headers, "Retry-After": retry_after}
+    if status == 402 and wait_s:  # running calls hold the seller's credit
+        converted.headers |= retry_after_header(wait_s)
     converted.limit = _limit_in(text)
     return converted
 
@@ -200,7 +201,7 @@ def _fault(status: int, text: str) -> ServerFault:
     return ServerFault.REFUSED if 400 <= status < 500 and status != 408 else ServerFault.FAILED
 
 
-def _convert(route: Route, model: str, body: Json, status: int, retry_after: str) -> UpstreamError:
+def _convert(route: Route, model: str, body: Json, status: int, wait_s: float) -> UpstreamError:
     error = as_object(body.get("error")) or body
     texts = (error.get("message"), body.get("error"), body.get("detail"))
     message = next((each for each in texts if type(each) is str), "")[: limits.MAX_ERROR_BYTES]
@@ -216,7 +217,7 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
         message = ""  # it can quote the output, which a failed call does not pay for
     status, message = status or 500, _redact(route, model, message)
     if status in _BUSY:
-        headers = {"Retry-After": retry_after if _RETRY_AFTER.fullmatch(retry_after) else "1"}
+        headers = retry_after_header(wait_s)
         return UpstreamError(status, code or "upstream_busy", "The model is busy.", headers=headers)
     if is_context:
         message = message or "The prompt is too long for the model."
@@ -228,7 +229,7 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
         message = message or "The model server refused the request."
         return UpstreamError(status, code or "refused_upstream", message, param=param)
     message = "The model server failed."
-    headers = {"Retry-After": retry_after} if _RETRY_AFTER.fullmatch(retry_after) else {}
+    headers = retry_after_header(wait_s) if wait_s else {}
     status = 504 if status in {408, 504} else 502
     return UpstreamError(status, code or "upstream_unavailable", message, headers=headers)
 

@@ -16,7 +16,16 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from tallystick import AsyncClient, HoldId, Meter, Receipt, RecordRefused, TallystickError, Usage
+from tallystick import (
+    AsyncClient,
+    HoldId,
+    Meter,
+    PrincipalId,
+    Receipt,
+    RecordRefused,
+    TallystickError,
+    Usage,
+)
 from tallystick.statements._charges import billed
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import Journal, Rebate, RecordedUsage
@@ -28,6 +37,7 @@ from tallystick_gateway.errors import JournalFull
 from tallystick_proto.clock import PROCESS_CLOCK
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+AdmitRebate = Callable[[PrincipalId], Awaitable[bool]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +67,7 @@ class Hold:
         client: AsyncClient,
         journal: Journal,
         settlement: Settlement,
+        admit_rebate: AdmitRebate,
         hold: HoldId,
         parties: tuple[Payer, Payee],
         pricing: Pricing,
@@ -74,6 +85,7 @@ class Hold:
         self._client = client
         self._journal = journal
         self._settlement = settlement
+        self._admit_rebate = admit_rebate
         self._on_settle = on_settle
         self._pricing = pricing
         self._created_at_ns = at_ns
@@ -155,7 +167,7 @@ class Hold:
 
     def admit_rebate(self) -> Awaitable[bool]:
         """Counts a rebate against the customer's limit, and returns whether it is within it."""
-        return self._settlement.admit_rebate(self.payer.principal)
+        return self._admit_rebate(self.payer.principal)
 
     def forgo_rebate(self) -> None:
         """Rules out a rebate, whatever else happens to the call."""

@@ -34,18 +34,18 @@ from tallystick import (
 )
 from tallystick_gateway import limits
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
-from tallystick_gateway.billing.hold import Hold
+from tallystick_gateway.billing.hold import AdmitRebate, Hold
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.billing.settlement import (
-    AdmitRebate,
     ClaimKeeper,
     Settlement,
     StoreUncharged,
     journal_entry,
 )
+from tallystick_gateway.errors import ClaimAwaitsFunds
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NS_PER_S
 
@@ -91,9 +91,9 @@ class Holds:
     ) -> None:
         self.journal = journal
         self.health = LedgerHealth(client)
-        self.settlement = Settlement(
-            client, journal, self.health, queue, store_uncharged, admit_rebate, claims
-        )
+        self.settlement = Settlement(client, journal, self.health, queue, store_uncharged, claims)
+        self._admit_rebate = admit_rebate
+        self.expired = claims.expired
         self._claims = claims
         self._client = client
         self._queue = queue
@@ -168,8 +168,10 @@ class Holds:
         """Places a hold. If an open claim blocks it, tries to end the claims and retries once."""
         try:
             return await self._reserve(payer, payee, pricing, amount)
-        except ClaimOpen:
+        except ClaimOpen as error:
             if not await self._claims.clear(payer, payee):
+                if self._claims.awaits_funds(payer, payee):
+                    raise ClaimAwaitsFunds(Code.CLAIM_OPEN, error.index, 0, error.receipt) from None
                 raise
         return await self._reserve(payer, payee, pricing, amount)
 
@@ -235,7 +237,7 @@ class Holds:
         self, hold: HoldId, parties: tuple[Payer, Payee], pricing: Pricing, at_ns: int, amount: int
     ) -> Hold:
         self.health.note_hold()
-        services = self._client, self.journal, self.settlement
+        services = self._client, self.journal, self.settlement, self._admit_rebate
         self._active[hold] = Hold(
             *services, hold, parties, pricing, at_ns, amount, self._active.pop
         )
@@ -259,5 +261,7 @@ class Holds:
             is_outage = isinstance(error, StorageFull | ConnectionFailed | NoLeader) or (
                 isinstance(error, OutcomeUnknown) and not await self.health.has_quorum()
             )
-            if not is_outage:
+            # A hold expires after refused renewals, which have already ruled out the rebate, or
+            # while the gateway is suspended.
+            if not (is_outage or error.code == "HOLD_EXPIRED"):
                 hold.forgo_rebate()

@@ -8,12 +8,14 @@ the payee's history, which outlasts the hold's row.
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing
 from dataclasses import dataclass, replace
+from math import inf
 from typing import Final
 
 from tallystick import (
     AccountId,
     AsyncClient,
     Cause,
+    ClaimRow,
     HistoryFilter,
     HistoryRecord,
     HoldId,
@@ -32,6 +34,8 @@ from tallystick_ledger.ids import NS_PER_S
 _RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
 _CAPTURES: Final = HistoryFilter((Kind.CAPTURE,), Outcome.EXECUTED)
 _CLAIM_PAYMENTS: Final = HistoryFilter((Kind.PAY_CLAIM,), Outcome.EXECUTED)
+# Most searches start at the record that they want, and each late capture needs several.
+_FIRST_PAGE_RECORDS: Final = 4
 _PAGE_RECORDS: Final = 100
 
 
@@ -89,8 +93,7 @@ async def find_late_capture(
     first_ns, last_ns = (
         (row.created_at_ns,) * 2 if row else (_earliest_reserve_ns(until_ns), until_ns)
     )
-    search = replace(_RESERVES, since_ns=first_ns, until_ns=last_ns + 1)
-    creation = await _first(_records(client, payee, search, hold, oldest_first=True))
+    creation = await find_reserve(client, payee, hold, first_ns, last_ns)
     if creation is None or not isinstance(reserve := creation.record, Reserve):
         return None
     # Then find the capture that has charged: backwards from the receipt, or else forwards from the
@@ -118,6 +121,14 @@ async def find_late_capture(
     return LateCapture(hold, *accounts, capture.timestamp_ns, cost, owed, share)
 
 
+async def find_reserve(
+    client: AsyncClient, payee: Payee, hold: HoldId, first_ns: int, last_ns: int
+) -> HistoryRecord | None:
+    """Returns the record that has created a hold between two times, both included."""
+    search = replace(_RESERVES, since_ns=first_ns, until_ns=last_ns + 1)
+    return await _first(_records(client, payee, search, hold, oldest_first=True))
+
+
 def grants_share(cost: int, reserved: Iterable[int], whole: int) -> int:
     """Returns what grants pay of a timely capture. Source: semantics.md, "What grants pay".
 
@@ -129,22 +140,41 @@ def grants_share(cost: int, reserved: Iterable[int], whole: int) -> int:
     return subsidized - left
 
 
-async def read_payments(client: AsyncClient, late: LateCapture, payee: Payee) -> list[Payment]:
+async def read_payments(
+    client: AsyncClient, late: LateCapture, payee: Payee, claim: ClaimRow | None
+) -> list[Payment]:
     """Returns the records that have paid for a late capture's call, with their refunds. There are
     none if a restore of the ledger has lost the capture.
+
+    `claim` is the capture's ended claim, or None if it has left none or the ledger has pruned it.
     """
-    # The capture is at a known time. Its claim, if it left one, can be paid at any time after that.
-    searches = [replace(_CAPTURES, since_ns=late.time_ns, until_ns=late.time_ns + 1)]
-    searches += [replace(_CLAIM_PAYMENTS, since_ns=late.time_ns)] if late.owed else []
-    entries = [
-        each
-        for wanted in searches
-        async for each in _records(client, payee, wanted, late.hold, oldest_first=True)
-    ]
+    at_capture = replace(_CAPTURES, since_ns=late.time_ns, until_ns=late.time_ns + 1)
+    entries = [x async for x in _records(client, payee, at_capture, late.hold, oldest_first=True)]
+    if late.owed and (claim is None or claim.paid):
+        entries += await _claim_payments(client, late, payee, claim)
     call = whole_calls(entries, payee.account).get(late.hold)
     payments = call.payments if call else []
     await read_refunds(client, payments, payee)
     return payments
+
+
+async def _claim_payments(
+    client: AsyncClient, late: LateCapture, payee: Payee, claim: ClaimRow | None
+) -> list[HistoryRecord]:
+    """Returns the records that have paid a claim, oldest first.
+
+    The payee's history also has the payments of all other claims. So the search goes backwards
+    from the claim's end, until it has found what was paid. Without a row, it reads all of them.
+    """
+    until_ns, missing = (claim.ended_at_ns + 1, claim.paid) if claim else (0, inf)
+    search, found = replace(_CLAIM_PAYMENTS, since_ns=late.time_ns, until_ns=until_ns), []
+    async with aclosing(_records(client, payee, search, late.hold, oldest_first=False)) as records:
+        async for each in records:
+            found.append(each)
+            missing -= sum(x.amount for x in each.effects if x.cause is Cause.PAY_CLAIM)
+            if missing <= 0:
+                break
+    return found[::-1]
 
 
 async def _records(
@@ -157,7 +187,7 @@ async def _records(
             payee.account,
             wanted=wanted,
             oldest_first=oldest_first,
-            page_size=_PAGE_RECORDS,
+            page_size=_PAGE_RECORDS if token else _FIRST_PAGE_RECORDS,
             page_token=token,
             signer=payee.signer,
         )

@@ -7,7 +7,8 @@ So the prompt of such a call gets a *rebate*:
 - it costs the cache price;
 - an estimate that is a little above a threshold is lowered to it.
 
-`calls/outcome.py` says which endings earn a rebate, and `customers/rate_limits.py` how often.
+`calls/outcome.py` says which endings earn a rebate, and which of them count against the limit in
+`customers/rate_limits.py`. The gateway's death earns one that does not count.
 """
 
 from tallystick import Meter, TallystickError, Usage

@@ -6,23 +6,23 @@ Invariants:
   background, and a caller waits a limited time for the receipt.
 - A hold leaves the journal only when it has ended. After a crash, `recover` charges what the
   journal recorded.
-- A hold that was captured after its expiry leaves the journal only when `ClaimKeeper` has noted it.
+- A hold that has expired leaves the journal only when `ClaimKeeper` has noted it, and any capture.
 - A worker ends only the holds in its own journal, so workers can share accounts. An open hold that
   is in no journal is an orphan. It is released at startup, unless other machines may have it.
 """
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from tallystick import (
+    AccountId,
     AsyncClient,
     HoldId,
     HoldNotFound,
-    PrincipalId,
     Quote,
     Receipt,
     RecordRefused,
@@ -31,6 +31,7 @@ from tallystick import (
     Unpriced,
 )
 from tallystick_gateway import limits
+from tallystick_gateway.billing.expired_holds import ExpiredHold, find_expired_hold
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 from tallystick_gateway.billing.late_captures import LateCapture, find_late_capture, may_be_late
@@ -44,17 +45,32 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 _T = TypeVar("_T")
 _Capture = Callable[[], Awaitable[Receipt]]
 StoreUncharged = Callable[[HoldId, OpenHold, str], Awaitable[None]]
-AdmitRebate = Callable[[PrincipalId], Awaitable[bool]]
+
+
+class ExpiryKeeper(Protocol):
+    """Remembers the expired holds that limits still count: see `customers/expired_holds.py`."""
+
+    async def note(self, expired: ExpiredHold) -> None:
+        """Stores an expired hold, or raises DatabaseUnavailable."""
+
+    async def of(self, account: AccountId) -> Sequence[ExpiredHold]:
+        """Returns those of a payer."""
 
 
 class ClaimKeeper(Protocol):
-    """Deals with what late captures leave behind: see `customers/claims.py`."""
+    """Deals with what expired holds and late captures leave behind: see `customers/claims.py`."""
+
+    @property
+    def expired(self) -> ExpiryKeeper: ...
 
     async def note(self, capture: LateCapture) -> None:
         """Stores a late capture, or raises DatabaseUnavailable."""
 
     async def clear(self, payer: Payer, payee: Payee) -> bool:
         """Ends a payer's claims if it can, and returns whether none is left."""
+
+    def awaits_funds(self, payer: Payer, payee: Payee) -> bool:
+        """Whether funds would have ended all the claims that `clear` has just left open."""
 
 
 class Settlement:
@@ -69,11 +85,9 @@ class Settlement:
         health: LedgerHealth,
         queue: WaitQueue,
         store_uncharged: StoreUncharged,
-        admit_rebate: AdmitRebate,
         claims: ClaimKeeper,
     ) -> None:
         self.uncharged = 0
-        self.admit_rebate = admit_rebate
         self._claims = claims
         self._store_uncharged = store_uncharged
         self._reasons: dict[HoldId, str] = {}  # of the uncharged calls whose holds are still open
@@ -167,10 +181,9 @@ class Settlement:
             )
             return charged.receipt
 
-        if (used := entry.used) and (rebate := entry.rebate):
-            used = rebate.apply(used) if await self.admit_rebate(rebate.customer) else used
-            with suppress(JournalFull):  # so that another crash repeats the same capture
-                self._journal.record(hold, used)
+        # This follows from the journal alone, so another crash repeats the same capture.
+        if (used := entry.used) and entry.rebate:
+            used = entry.rebate.apply(used)
         charge = None if used is None else partial(capture, used)
         await self._end_with_retries(hold, payee, charge, entry.until_ns)
 
@@ -181,7 +194,7 @@ class Settlement:
 
         A `capture` of None releases it. The ledger may still create the hold until `until_ns`.
         """
-        pause_s, receipt = limits.FIRST_PAUSE_S, None
+        pause_s, receipt, has_expired = limits.FIRST_PAUSE_S, None, False
         while True:
             try:
                 if capture is None:
@@ -192,6 +205,7 @@ class Settlement:
                     receipt = await capture()
                 break
             except (RecordRefused, LookupError, Unpriced) as error:
+                has_expired |= isinstance(error, RecordRefused) and error.code == "HOLD_EXPIRED"
                 may_appear = isinstance(error, HoldNotFound | LookupError)
                 # A hold that can still appear is retried. Any other refusal is final: a capture
                 # that was not charged is counted as such, and its hold is then released.
@@ -211,8 +225,8 @@ class Settlement:
                 self._health.diagnose(error)
             await self._health.pause(pause_s)
             pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
-        if self._may_be_late(hold, receipt):
-            self._spawn(self._note_if_late_and_forget(hold, payee, receipt))
+        if has_expired or self._may_be_late(hold, receipt):
+            self._spawn(self._note_expiry_and_forget(hold, payee, receipt))
         else:
             self._forget(hold)
         return receipt
@@ -222,25 +236,29 @@ class Settlement:
             return self._past.was_late(hold)
         return may_be_late(self._journal.open_holds[hold].until_ns, receipt)
 
-    async def _note_if_late_and_forget(
+    async def _note_expiry_and_forget(
         self, hold: HoldId, payee: Payee, receipt: Receipt | None
     ) -> None:
-        """Reports a late capture to the claim keeper, and then removes the hold's journal entry.
+        """Reports a late capture and an expiry, if any, and then removes the hold's journal entry.
 
         Retryable errors are retried without end. After any other error, the entry is removed too.
         """
-        until_ns = self._journal.open_holds[hold].until_ns
+        client, until_ns = self._client, self._journal.open_holds[hold].until_ns
         while True:
             try:
-                if late := await find_late_capture(self._client, hold, payee, until_ns, receipt):
+                if self._may_be_late(hold, receipt) and (
+                    late := await find_late_capture(client, hold, payee, until_ns, receipt)
+                ):
                     await self._claims.note(late)
+                if expired := await find_expired_hold(client, hold, payee):
+                    await self._claims.expired.note(expired)
                 break
             except TallystickError as error:
                 if not error.retryable:  # any claim is then listed as a problem
                     _LOG.error("Cannot read the capture of the hold %s: %s", hold.hex(), error)
                     break
             await asyncio.sleep(limits.PROBE_EVERY_S)
-        self._journal.remove(hold)
+        self._forget(hold)
 
     def _forget(self, hold: HoldId) -> None:
         if hold in self._reasons:

@@ -1,8 +1,9 @@
 """One reading of the ledger: how much a payer's next hold can reserve, and what bounds that."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from typing import Final, NamedTuple, Self
 
 from tallystick import (
@@ -10,10 +11,12 @@ from tallystick import (
     AsyncClient,
     GrantState,
     LimitExceeded,
+    LimitRow,
     LimitWindow,
     TallystickError,
 )
 from tallystick_gateway import limits
+from tallystick_gateway.billing.expired_holds import ExpiredHold, StillCounted
 from tallystick_gateway.billing.grants import Funds, Grant, read_grants, usable_grants
 from tallystick_gateway.billing.payer import UNLIMITED, Payee, Payer, read_limits, read_mandate
 
@@ -21,7 +24,15 @@ _BALANCE: Final = "The available balance"
 _WITH_GRANTS: Final = "The most that the balance and grants can pay for one call"
 
 
-class _Ceiling(NamedTuple):
+class Cure(StrEnum):
+    """What raises a bound, as advice to the customer."""
+
+    FUNDS = "add funds"
+    LIMIT = "have the limit raised"
+    MANDATE = "give a larger mandate"
+
+
+class Ceiling(NamedTuple):
     """A bound on a hold. Ceilings sort by `now`.
 
     Attributes:
@@ -29,12 +40,19 @@ class _Ceiling(NamedTuple):
         after_holds: What it would allow if the running calls released their holds.
         name: The subject of a sentence that tells the customer its amount.
         is_of_key: Whether it bounds only this API key, instead of all keys of the account.
+        cure: What raises it.
+        expired: What expired holds still take of it.
     """
 
     now: int
     after_holds: int
     name: str
     is_of_key: bool = False
+    cure: Cure = Cure.FUNDS
+    expired: StillCounted = StillCounted()
+
+    def fits_after_expiries(self, amount: int) -> bool:
+        return amount <= self.after_holds + self.expired.amount
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +67,7 @@ class SpendableAmount:
             they count only after `with_grants`.
     """
 
-    bounds: tuple[_Ceiling, ...]
+    bounds: tuple[Ceiling, ...]
     budget_level: int = 0
     account: AccountRow | None = None
     grants: tuple[Grant, ...] = ()
@@ -66,6 +84,10 @@ class SpendableAmount:
     def rests(self) -> dict[str, int]:
         """What each bound allows now, by name. Of two with one name, the lower counts."""
         return {each.name: max(0, each.now) for each in sorted(self.bounds, reverse=True)}
+
+    def short_of(self, amount: int) -> list[Ceiling]:
+        """Returns the bounds that refuse an amount even after the running calls have ended."""
+        return [each for each in self.bounds if each.after_holds < amount]
 
     def eligible(self, model: bytes, now_ns: int) -> tuple[GrantState, ...]:
         """Returns the grants that pay for a call to a model at this time."""
@@ -88,7 +110,7 @@ class SpendableAmount:
     def with_balance(self, now: int, after_holds: int) -> Self:
         """Replaces the balance by what it pays together with grants. The limits stay."""
         others = (each for each in self.bounds if each.name != _BALANCE)
-        return replace(self, bounds=(_Ceiling(now, after_holds, _WITH_GRANTS), *others))
+        return replace(self, bounds=(Ceiling(now, after_holds, _WITH_GRANTS), *others))
 
     def rest(self, *, of_key: bool) -> int:
         """Returns the lowest bound of this API key alone, or else of those that keys share."""
@@ -111,7 +133,12 @@ class SpendableAmount:
 
 
 async def read_allowance(
-    client: AsyncClient, payer: Payer, payee: Payee, held: int, held_by_key: int
+    client: AsyncClient,
+    payer: Payer,
+    payee: Payee,
+    held: int,
+    held_by_key: int,
+    expired: Sequence[ExpiredHold] = (),
 ) -> SpendableAmount | None:
     """Returns the most that a payer can reserve, or None if the gateway cannot read that now.
 
@@ -121,10 +148,11 @@ async def read_allowance(
         payee: The provider to be paid.
         held: What the payer's account has on hold for running calls.
         held_by_key: The part of `held` that the payer's SPEND key has signed.
+        expired: The account's expired holds, if the bounds should say what those take.
     """
     try:
         if payer.signer is None:
-            return await _read_under_mandate(client, payer, payee, held)
+            return await _read_under_mandate(client, payer, payee, held, expired)
         deadline_s = limits.PROBE_DEADLINE_S
         account, grants = await asyncio.gather(
             client.accounts.get(payer.account, signer=payer.signer, deadline_s=deadline_s),
@@ -135,20 +163,41 @@ async def read_allowance(
         rows = await read_limits(client, payer.signer, account, [payee], payer.budget_level)
     except TallystickError:
         return None
-    bounds = [_Ceiling(account.available, account.available + account.debits_pending, _BALANCE)]
+    bounds = [Ceiling(account.available, account.available + account.debits_pending, _BALANCE)]
     for limit, whose in rows.items():
         is_of_key = whose == "key"
         rest = limit.amount - limit.used_at(client.now_ns())
         # A release of the running calls' holds frees the limit again, but at most its full amount:
         # a hold from before the limit's present period would give nothing back to it.
         later = min(limit.amount, rest + (held_by_key if is_of_key else held))
-        bounds.append(_Ceiling(rest, later, _name_of_limit(whose, limit.window), is_of_key))
+        counted = _still_counted(limit, whose, expired, payer, payee, client.now_ns())
+        name = _name_of_limit(whose, limit.window)
+        bounds.append(Ceiling(rest, later, name, is_of_key, Cure.LIMIT, counted))
     usable = usable_grants(grants, account, [payee.signer.principal])
     return SpendableAmount(tuple(bounds), payer.budget_level, account, usable)
 
 
+def _still_counted(
+    limit: LimitRow,
+    whose: str,
+    expired: Sequence[ExpiredHold],
+    payer: Payer,
+    payee: Payee,
+    now_ns: int,
+) -> StillCounted:
+    if limit.window is LimitWindow.HELD:  # which the expiry itself frees
+        return StillCounted()
+    counted = (
+        each
+        for each in expired
+        if whose != "key" or each.key == payer.spend_key
+        if whose != "payee" or each.payee == payee.account
+    )
+    return StillCounted.of(counted, limit.used_at(now_ns), limit.since_ns, limit.ends_at_ns)
+
+
 async def _read_under_mandate(
-    client: AsyncClient, payer: Payer, payee: Payee, held: int
+    client: AsyncClient, payer: Payer, payee: Payee, held: int, expired: Sequence[ExpiredHold]
 ) -> SpendableAmount | None:
     """Returns the bounds that the payer's mandate to this provider sets, or None without one.
 
@@ -158,8 +207,12 @@ async def _read_under_mandate(
     if mandate is None:
         return None
     rest = mandate.cap - mandate.used
-    in_all = _Ceiling(rest, rest + held, "The rest of the mandate")
-    per_call = _Ceiling(mandate.cap_each, mandate.cap_each, "The mandate's cap per call")
+    # The provider's key signs a hold under a mandate.
+    own = (each for each in expired if each.key == payee.signer.public_key)
+    counted = StillCounted.of(own, mandate.used, mandate.created_at_ns, 0)
+    cure, most = Cure.MANDATE, mandate.cap_each
+    in_all = Ceiling(rest, rest + held, "The rest of the mandate", cure=cure, expired=counted)
+    per_call = Ceiling(most, most, "The mandate's cap per call", cure=cure)
     return SpendableAmount((in_all, per_call), payer.budget_level)
 
 

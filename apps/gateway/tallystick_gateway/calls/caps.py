@@ -43,6 +43,15 @@ class UnfundedCall:
     def has_automatic_cap(self) -> bool:
         return self.request.is_cap_added and self.request.cap > self.request.base_cap
 
+    @property
+    def smallest_amount(self) -> int:
+        """The lowest hold with which the gateway would serve the request as it is."""
+        request = self.request
+        if not request.is_cap_added:
+            return self.amount
+        cap = max(1, request.min_cap)
+        return self._highest_cost((cap + request.thinking_tokens) * request.choices)
+
     def set_cap(self, cap: int) -> None:
         self.request.cap = cap
         self.amount = self._highest_cost(self.request.output_bound)

@@ -1,13 +1,15 @@
 """Tells a caller why no hold fits its funds, and what would."""
 
 from tallystick import CapExceeded, FundsRefused, LimitExceeded, TallystickError
+from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
-from tallystick_gateway.billing.spendable import SpendableAmount
+from tallystick_gateway.billing.spendable import Ceiling, Cure, SpendableAmount
 from tallystick_gateway.calls.caps import UnfundedCall
-from tallystick_gateway.errors import ApiError, FundsBusy
+from tallystick_gateway.errors import ApiError, FundsBusy, retry_after_header
+from tallystick_ledger.ids import NS_PER_S
 
 
 def raise_unless_shortage(error: TallystickError, call: UnfundedCall) -> None:
@@ -37,22 +39,55 @@ def shortage_error(
     """
     refusal = refusals.for_hold(error)
     sentences = [refusal.message, f"This call can cost up to {amounts.format(call.amount)}."]
+    cures = [_cure_of(error)]
     if read is not None:
         source, rest = read.refused_by(error)
         sentences.append(f"{source} is {amounts.format(rest)}.")
+        short = read.short_of(call.smallest_amount) or read.short_of(call.amount)
+        cures = [each for each in Cure if any(bound.cure is each for bound in short)] or cures
+        if blocked := [each for each in short if each.expired.amount]:
+            cause = _blame_expired_holds(refusal, blocked, call, amounts)
+            # The ledger's own cause, running calls or the end of the period, may be misleading.
+            is_whole_cause = all(x.fits_after_expiries(call.smallest_amount) for x in short)
+            sentences[: int(is_whole_cause or refusals.is_busy(error))] = [cause]
     if call.request.api.generates:
-        sentences.append(_advice(call.request, None if read is None else fitting_cap))
+        cure = " and ".join(each.value for each in cures).capitalize()
+        sentences.append(_advice(call.request, None if read is None else fitting_cap, cure))
     refusal.message = " ".join(sentences)
     return refusal
 
 
-def _advice(request: Request, fitting_cap: int | None) -> str:
+def _cure_of(error: TallystickError) -> Cure:
+    """Returns what an error alone suggests. The cause of `FundsBusy` is the ledger's refusal."""
+    cause = error.__cause__ if isinstance(error, FundsBusy) else error
+    if isinstance(cause, LimitExceeded):
+        return Cure.LIMIT
+    is_mandate = isinstance(cause, TallystickError) and cause.code == MANDATE_EXCEEDED
+    return Cure.MANDATE if is_mandate else Cure.FUNDS
+
+
+def _blame_expired_holds(
+    refusal: ApiError, blocked: list[Ceiling], call: UnfundedCall, amounts: AmountFormat
+) -> str:
+    """Returns the sentence with that cause and its end, and sets a 429's `Retry-After` to match."""
+    amount = max(each.expired.amount for each in blocked)
+    until_ns = max(each.expired.until_ns for each in blocked)
+    if refusal.status == 429:
+        refusal.headers = retry_after_header((until_ns - call.pricing.now_ns()) / NS_PER_S)
+    what = "mandate" if call.payer.signer is None else "spending limit"
+    return (
+        f"Holds that expired during an outage still count {amounts.format(amount)} against your "
+        f"{what}, until {format_instant(until_ns)} UTC. That amount is not charged."
+    )
+
+
+def _advice(request: Request, fitting_cap: int | None, cure: str) -> str:
     """Returns what the user of a refused call can change.
 
     `fitting_cap` is the highest output token limit that the funds cover. It is 0 if they cover
-    none, and None if they are unknown.
+    none, and None if they are unknown. `cure` is what would let the call be served as it is.
     """
-    field, other_cures = request.api.cap_field, "Add funds, or start a shorter conversation."
+    field, other_cures = request.api.cap_field, f"{cure}, or start a shorter conversation."
     if request.min_cap:  # only a request to compact a conversation has a minimum
         return f"A compaction needs funds for {request.min_cap:,} output tokens. {other_cures}"
     if fitting_cap == 0:

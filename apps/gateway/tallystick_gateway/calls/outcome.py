@@ -41,7 +41,12 @@ class Outcome:
         """Whether the provider bears the doubt about the prompt: see `billing/rebates.py`. One that
         has joined a hub answers only for its own server.
         """
-        return self.outage is Outage.SERVER or (self.outage is Outage.GATEWAY and is_own)
+        return self.outage is Outage.SERVER or (self.outage is not None and is_own)
+
+    @property
+    def is_rebate_limited(self) -> bool:
+        """Whether a request could have provoked the outage, as by crashing the model server."""
+        return self.outage is not Outage.STOP
 
 
 class Billable(Enum):

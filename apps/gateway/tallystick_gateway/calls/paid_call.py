@@ -101,14 +101,20 @@ class PaidCall:
         if tracker.usages == self._recorded_usages and more >= 0:
             self.hold.record_more(more)
         else:
-            used, is_own = tracker.used(), self.request.route.joined is None
+            estimate = None if tracker.prompt else self.estimator.capped(tracker.prompt_tokens)
+            used, is_own = tracker.used(estimate), self.request.route.joined is None
             self.hold.record(used, self._rebate(used) if is_own else None)
             self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
 
-    async def with_rebate(self, used: RecordedUsage) -> RecordedUsage:
-        """Returns the usage after the seller's failure, unless the hold has forgone its rebate."""
+    async def with_rebate(self, used: RecordedUsage, *, is_limited: bool) -> RecordedUsage:
+        """Returns the usage after the seller's failure, unless the hold has forgone its rebate.
+
+        With `is_limited`, the rebate counts against the customer's limit, and must be within it.
+        """
         rebate = self._rebate(used)
-        return rebate.apply(used) if rebate and await self.hold.admit_rebate() else used
+        if rebate is None or (is_limited and not await self.hold.admit_rebate()):
+            return used
+        return rebate.apply(used)
 
     def _rebate(self, used: RecordedUsage) -> Rebate | None:
         if self.tracker.knows_cache_hit:

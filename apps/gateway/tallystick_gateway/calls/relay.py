@@ -11,7 +11,7 @@ and the next upstream can be tried.
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
 from math import inf
@@ -27,6 +27,7 @@ from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.hold import Charge
 from tallystick_gateway.billing.hold_journal import RecordedUsage
+from tallystick_gateway.calls.aborted_call import read_prompt_usage
 from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.settle import SettlementResult
@@ -50,7 +51,7 @@ from tallystick_gateway.routing.plan import Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
 from tallystick_gateway.routing.server_state import Failed, Served
 from tallystick_gateway.routing.tally import Failure
-from tallystick_gateway.server_faults import Outage, ServerFault
+from tallystick_gateway.server_faults import SILENT_FAULTS, Outage, ServerFault
 from tallystick_gateway.upstreams.body import UpstreamBody
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstreams
 
@@ -59,7 +60,6 @@ REQUEST_ID: Final = "x-request-id"
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 # Vendors count a call's cap against the account's credit, or its tokens per minute.
 _MAY_BE_OF_CAP: Final = frozenset({402, 413, 429})
-_SILENT: Final = frozenset({ServerFault.TIMEOUT, ServerFault.STALL})
 
 
 class _AttemptState(IntEnum):
@@ -135,7 +135,7 @@ class Relay:
         # Without a stream, a server may take long before its headers, but not after them.
         self._silent_since = self._started_at if call.request.streams_upstream else inf
         self._is_trial = plan.trial is plan.upstream
-        if self._is_trial and self._upstream.health.state.fault in _SILENT:
+        if self._is_trial and self._upstream.health.state.fault in SILENT_FAULTS:
             self._silent_since = self._started_at
         self._deadline: asyncio.Timeout | None = None  # set while the upstream is being read
         self._timer: asyncio.TimerHandle | None = None
@@ -333,11 +333,7 @@ class Relay:
             return Ending.STOPPED if self._error is None else Ending.FAILED
         try:
             async with asyncio.timeout(None) as self._deadline:
-                response = await self._context.upstreams.call(self._request, self._attempt)
-                self._body = self._context.upstreams.body_of(self._request, response)
-                self._reader.parse = self._body.parse
-                self._tracker.reported_writes = reported_writes(response.headers)
-                await self._read_response(self._body)
+                await self._read_response(await self._send_request())
                 self._require_whole_response()
         except JournalFull:
             self._error, self._reader.is_complete = refusals.journal_full(), False
@@ -361,6 +357,21 @@ class Relay:
             self._error = None  # at most the final usage or the last event is missing
             return Ending.COMPLETE
         return Ending.STOPPED if self._error is None else Ending.FAILED
+
+    async def _send_request(self) -> UpstreamBody:
+        """Returns the response's body. A stream's estimate is journaled with its first output, so
+        this also learns the context that caps it.
+        """
+        request, upstreams = self._request, self._context.upstreams
+        if request.streams_upstream:
+            await upstreams.contexts.update(request)
+        response = await upstreams.call(request, self._attempt)
+        self._body = upstreams.body_of(request, response)
+        self._reader.parse = self._body.parse
+        self._tracker.reported_writes = reported_writes(response.headers)
+        if request.is_for_ollama:  # it reports a context only once the model is loaded
+            await upstreams.contexts.update(request)
+        return self._body
 
     def _find_outage(self) -> Outage | None:
         """Returns whose outage interrupted the response, or None if there was none."""
@@ -393,13 +404,18 @@ class Relay:
         """
         data, reader = await body.read_start(self._note_start), self._reader
         if body.is_json:
-            await self._read_events([await body.read_all(data)], reader.read_body)
+            await self._read_events(iter([await body.read_all(data)]), reader.read_body)
             return
         size, tracker, share = 0, self._tracker, self._request.share
         while data:
             if events := body.split(data, self._retained_objects):
-                chunks = tracker.chunks
-                await self._read_events(events, reader.read_event)
+                chunks, unread = tracker.chunks, iter(events)
+                try:
+                    await self._read_events(unread, reader.read_event)
+                except CallAborted:
+                    if self._progress is _AttemptState.DELIVERING:  # otherwise the call is free
+                        await read_prompt_usage(body, reader, unread)
+                    raise
                 if tracker.chunks != chunks and share is not None:
                     share.note_output()
             size = 0 if self._progress is _AttemptState.DELIVERING else size + len(data)
@@ -411,17 +427,17 @@ class Relay:
                 self._stop_reading(self.stopped.drain_s)
             data = await body.read()
 
-    async def _read_events(self, events: list[bytes], read: Callable[[bytes], bytes]) -> None:
+    async def _read_events(self, events: Iterator[bytes], read: Callable[[bytes], bytes]) -> None:
         """Parses the stream events from one network read, and sends them to the client in one
         write.
         """
         reader, tracker, call = self._reader, self._tracker, self._call
         is_delivering = self._request.is_stream and self._client is _ClientState.RECEIVING
         ready: list[bytes] = []
-        chunks, pings = tracker.chunks, reader.pings
+        chunks, pings, count = tracker.chunks, reader.pings, 0
         try:
             for event in events:
-                earlier_tokens = tracker.output_tokens
+                earlier_tokens, count = tracker.output_tokens, count + 1
                 output = read(event)
                 if is_delivering and tracker.chunks != chunks:
                     chunks = tracker.chunks
@@ -440,7 +456,7 @@ class Relay:
             await self._deliver(b"".join(ready))  # the events before the error
             raise
         await self._deliver(b"".join(ready))
-        if reader.pings - pings < len(events):
+        if reader.pings - pings < count:
             self._read_at, self._has_stalled = self._loop.time(), False
             if self._read_at > self._started_at + limits.STALLED_CALL_S:
                 self._upstream.health.note_output()
@@ -565,10 +581,10 @@ class Relay:
             self._read_at = self.written_at = now
             self._call.hold.forgo_rebate()  # a server may close a connection that nobody reads
         due = [self._read_at + timeout_s, self._call.hold.serve_until, now + limits.KEEP_ALIVE_S]
-        if now >= due[0]:
-            self._time_out(f"The model server sent nothing for {timeout_s:g} s.")
-        elif self._call.hold.is_expiring(now):
+        if self._call.hold.is_expiring(now):  # first, because both are due after a suspension
             self.abort(refusals.hold_expired())
+        elif now >= due[0]:
+            self._time_out(f"The model server sent nothing for {timeout_s:g} s.")
         if self._progress is _AttemptState.TENTATIVE and not (
             self._has_left or self._reader.has_begun
         ):

@@ -43,7 +43,7 @@ async def settle(
                 if used.is_estimate and stopped.has_unpaid_output:
                     on_abandoned()
             case Billable.USAGE | Billable.LOWER_OF_USAGE_AND_ESTIMATE:
-                # A server that left the usage out of a JSON response would do so again.
+                # Most servers that left the usage out of a JSON response would do so again.
                 used = await call.estimator.used(tracker, may_probe=not outcome.is_json)
             case Billable.JOURNALED_USAGE:
                 used = call.hold.recorded
@@ -69,4 +69,4 @@ async def _lowered(call: PaidCall, used: RecordedUsage, outcome: Outcome) -> Rec
         used = await call.recount.check(used, call.hold)
     if outcome.cut_at_tokens is not None:
         used = call.only_relayed(used, outcome.cut_at_tokens)
-    return await call.with_rebate(used)
+    return await call.with_rebate(used, is_limited=outcome.is_rebate_limited)

@@ -15,11 +15,13 @@ Invariants:
 - Nothing is waived or refunded for a joined provider, because its captures have no share.
 - Each step follows from the ledger's present state, and each refund has an idempotency key. So
   workers can repeat steps, also at the same time, and the share is still returned once.
+- A round reads each payer's claims in one request, and its funds once and after each payment or
+  refund. A claim is read again before a step, because that first reading can be seconds old.
 """
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -43,6 +45,7 @@ from tallystick.statements._calls import spread_refund
 from tallystick_gateway import limits
 from tallystick_gateway.billing.late_captures import LateCapture, read_payments
 from tallystick_gateway.billing.payer import Payee, Payer, read_claims
+from tallystick_gateway.customers.expired_holds import ExpiredHolds
 from tallystick_gateway.store import customers, late_captures, members
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_ledger.ids import NS_PER_S
@@ -68,12 +71,28 @@ class Refusal:
     retry_at_ns: int
 
 
+class _Funds:
+    """A managed customer's OWNER key and available balance, which are read when first needed."""
+
+    def __init__(self, read: Callable[[], Awaitable[tuple[Signer | None, int]]]) -> None:
+        self._read = read
+        self._known: tuple[Signer | None, int] | None = None
+
+    async def get(self) -> tuple[Signer | None, int]:
+        self._known = self._known or await self._read()
+        return self._known
+
+    def forget(self) -> None:
+        self._known = None
+
+
 class Claims:
     """One worker's view of the late captures.
 
     Attributes:
         unsettled: The late captures that still have an open claim, or a share to refund.
         refusals: This worker's latest refusal of each of their steps.
+        expired: The expired holds, with or without a late capture, that budgets still count.
     """
 
     def __init__(
@@ -84,9 +103,12 @@ class Claims:
     ) -> None:
         self.unsettled: dict[HoldId, LateCapture] = {}
         self.refusals: dict[tuple[HoldId, Step], Refusal] = {}
+        self.expired = ExpiredHolds(database, client.now_ns)
         self._client = client
         self._database = database
         self._find_payee = find_payee
+        self._unfunded: set[HoldId] = set()  # whose claims only lacked funds at the last attempt
+        self._awaiting: set[tuple[AccountId, AccountId]] = set()  # by payer and payee
         self._read_until = 0  # the number of the last audit log entry that `refresh` has read
         self._reading = asyncio.Lock()
         # One lock for each payer, so that this worker settles a payer's captures one at a time.
@@ -97,7 +119,7 @@ class Claims:
         await self._database.run(partial(late_captures.add, self._database.blocking, capture))
         with suppress(TallystickError):  # the next round repeats it
             await self.refresh()
-            await self._settle(capture)
+            await self._settle_account(capture.payer, [capture])
 
     async def clear(self, payer: Payer, payee: Payee) -> bool:
         """Settles a payer's late captures, and returns whether the payee has no claim left on it.
@@ -105,32 +127,42 @@ class Claims:
         A call waits for this, so it gives up after `CLAIM_WAIT_S`. A timeout or an error returns
         False, because the claim may still be open.
         """
+        self._awaiting.discard((payer.account, payee.account))
         with suppress(TimeoutError, TallystickError):
             async with asyncio.timeout(limits.CLAIM_WAIT_S):
                 while True:
                     await self.refresh()
-                    attempted = {*self.unsettled}
-                    await self._settle_account(payer.account)
+                    own = {x: y for x, y in self.unsettled.items() if y.payer == payer.account}
+                    await self._settle_account(payer.account, own.values())
                     rows = await read_claims(self._client, payer.account, payer.signer, [payee])
                     # A new claim without a stored capture may come from a worker that is about to
                     # store the capture. Only such a claim is worth waiting for.
-                    unknown = (x for x in rows if HoldId(x.claim) not in attempted)
+                    unknown = (x for x in rows if HoldId(x.claim) not in own)
                     if not any(map(self.is_new, unknown)):
+                        if rows and all(HoldId(x.claim) in self._unfunded for x in rows):
+                            self._awaiting.add((payer.account, payee.account))
                         return not rows
                     await asyncio.sleep(limits.PROBE_EVERY_S)
         return False
+
+    def awaits_funds(self, payer: Payer, payee: Payee) -> bool:
+        """Whether funds would have ended all the claims that `clear` has just left open."""
+        return (payer.account, payee.account) in self._awaiting
 
     async def settle_all(self) -> None:
         """Tries once to settle each late capture. A background job calls this periodically."""
         with suppress(TallystickError):  # other jobs report outages
             await self.refresh()
-        for late in [*self.unsettled.values()]:
+        by_payer: dict[AccountId, list[LateCapture]] = {}
+        for late in self.unsettled.values():
+            by_payer.setdefault(late.payer, []).append(late)
+        for account, captures in by_payer.items():
             try:
-                await self._settle(late)
+                await self._settle_account(account, captures)
             except TallystickError as error:
                 if error.retryable:  # a temporary failure, so the next round continues
                     return
-                _LOG.error("Cannot settle the hold %s: %s", late.hold.hex(), error)
+                _LOG.error("Cannot settle the claims of account %s: %s", account.hex(), error)
 
     def is_new(self, claim: ClaimRow) -> bool:
         """Whether a worker may have just caused this claim, and be about to end it."""
@@ -141,53 +173,105 @@ class Claims:
         async with self._reading:
             read = partial(late_captures.changes, self._database.blocking, self._read_until)
             changes, self._read_until = await self._database.run(read)
-            # `changes` has None for each hold that any worker has settled since the last read.
-            self.unsettled = {hold: x for hold, x in (self.unsettled | changes).items() if x}
-            self.refusals = {x: y for x, y in self.refusals.items() if x[0] in self.unsettled}
+            for hold, late in changes.items():
+                if late is not None:
+                    self.unsettled[hold] = late
+                    continue
+                self.unsettled.pop(hold, None)  # a worker has settled it since the last read
+                self._unfunded.discard(hold)
+                for step in Step:
+                    self.refusals.pop((hold, step), None)
 
-    async def _settle_account(self, account: AccountId) -> None:
-        """Repeats while that makes progress, because one call's refund can pay another's claim."""
-        has_progress = True
-        while has_progress:
-            own = [each for each in self.unsettled.values() if each.payer == account]
-            has_progress = any([await self._settle(each) for each in own])
+    async def _settle_account(self, account: AccountId, captures: Collection[LateCapture]) -> None:
+        """Settles a payer's captures. It repeats while that returns shares, because one call's
+        refund can pay another's claim.
+        """
+        async with self._turns.setdefault(account, asyncio.Lock()):
+            funds, has_refunded = _Funds(partial(self._managed_funds, account)), True
+            while has_refunded:
+                has_refunded = False
+                for late, payee, claim in await self._read_claims(captures):
+                    try:
+                        is_settled = await self._settle(late, payee, claim, funds)
+                    except TallystickError as error:
+                        if error.retryable:
+                            raise
+                        _LOG.error("Cannot settle the hold %s: %s", late.hold.hex(), error)
+                    else:
+                        has_refunded |= is_settled and late.share > 0
 
-    async def _settle(self, late: LateCapture) -> bool:
+    async def _read_claims(
+        self, captures: Collection[LateCapture]
+    ) -> list[tuple[LateCapture, Payee, ClaimRow | None]]:
+        """Returns the captures that can be settled, each with its provider and its claim."""
+        by_payee: dict[AccountId, list[LateCapture]] = {}
+        # Another task may have settled a capture while this task waited for the payer's lock.
+        for late in (each for each in captures if each.hold in self.unsettled):
+            by_payee.setdefault(late.payee, []).append(late)
+        found: list[tuple[LateCapture, Payee, ClaimRow | None]] = []
+        for account, own in by_payee.items():
+            payee = self._find_payee(account)
+            if payee is None or payee.is_key_revoked:  # the steps need the provider's key
+                continue
+            with suppress(AccessDenied):  # it has just been revoked
+                holds = [each.hold for each in own]
+                rows = await self._client.rows.get(ClaimRow, holds, signer=payee.signer)
+                found += [(late, payee, row) for late, row in zip(own, rows, strict=True)]
+        return found
+
+    async def _settle(
+        self, late: LateCapture, payee: Payee, claim: ClaimRow | None, funds: _Funds
+    ) -> bool:
         """Takes the steps that are possible now, and returns whether this has settled a capture."""
-        payee = self._find_payee(late.payee)
-        async with self._turns.setdefault(late.payer, asyncio.Lock()):
-            # The steps need the provider's key. Also, another task may have settled the capture
-            # while this task waited for the lock.
-            if payee is None or payee.is_key_revoked or late.hold not in self.unsettled:
+        self._unfunded.discard(late.hold)
+        if claim and claim.is_open:
+            if not await self._has_next_step(late, claim, funds):
                 return False
-            if not (await self._end_claim(late, payee) and await self._refund(late, payee)):
+            if not await self._end_claim(late, payee, funds):
                 return False
-            database = self._database
-            await database.run(partial(late_captures.mark_settled, database.blocking, late.hold))
-            await self.refresh()
-            return True
+            claim = await self._read_claim(late, payee) if late.share else claim
+        if not await self._refund(late, payee, claim, funds):
+            return False
+        database = self._database
+        await database.run(partial(late_captures.mark_settled, database.blocking, late.hold))
+        await self.refresh()
+        return True
 
-    async def _end_claim(self, late: LateCapture, payee: Payee) -> bool:
+    async def _read_claim(self, late: LateCapture, payee: Payee) -> ClaimRow | None:
+        (claim,) = await self._client.rows.get(ClaimRow, [late.hold], signer=payee.signer)
+        return claim
+
+    async def _has_next_step(self, late: LateCapture, claim: ClaimRow, funds: _Funds) -> bool:
+        """Whether an open claim can be waived or paid now. It notes one that only lacks funds."""
+        if claim.amount != late.owed:  # the provider has captured more
+            return False
+        if claim.rest <= late.share and not self._is_delayed(late, Step.WAIVE):
+            return True
+        owner, available = await funds.get()
+        if owner is None or self._is_delayed(late, Step.PAY):
+            return False
+        if not (is_payable := _payment(late, claim, available) > 0):
+            self._unfunded.add(late.hold)
+        return is_payable
+
+    async def _end_claim(self, late: LateCapture, payee: Payee, funds: _Funds) -> bool:
         """Waives or pays a capture's claim if possible, and returns whether the claim has ended.
 
         `late.share` is what grants would have paid, and so the most that may be waived.
         """
-        client, hold = self._client, late.hold
-        (claim,) = await client.rows.get(ClaimRow, [hold], signer=payee.signer)
+        client, hold, claim = self._client, late.hold, await self._read_claim(late, payee)
         if claim is None or not claim.is_open:
             return True
-        if claim.amount != late.owed:  # the provider has captured more
+        if claim.amount != late.owed:
             return False
         waive = partial(client.claims.waive, hold, signer=payee.signer)
         is_covered = claim.rest <= late.share
         if is_covered and await self._send(late, Step.WAIVE, claim.rest, waive):
             return True
-        owner, available = await self._managed_funds(late.payer)
-        # A managed customer pays all of the claim if it can, and `_refund` then returns the share.
-        # Otherwise it pays all but the share, which is waived below.
-        amount = claim.rest if available >= claim.rest else claim.rest - late.share
-        if owner is None or not 0 < amount <= available:
+        owner, available = await funds.get()
+        if owner is None or not (amount := _payment(late, claim, available)):
             return False
+        funds.forget()
         pay = partial(client.claims.pay, hold, amount, late.payer, signer=owner)
         if not await self._send(late, Step.PAY, amount, pay):
             return False
@@ -211,7 +295,9 @@ class Claims:
                 return owner, 0 if row is None or row.is_frozen else row.available
         return None, 0
 
-    async def _refund(self, late: LateCapture, payee: Payee) -> bool:
+    async def _refund(
+        self, late: LateCapture, payee: Payee, claim: ClaimRow | None, funds: _Funds
+    ) -> bool:
         """Refunds what the customer has paid beyond its own part, and returns whether that is done.
 
         The customer's own part is the call's cost less the grants' share. Earlier waivers and
@@ -219,10 +305,11 @@ class Claims:
         """
         if not late.share:
             return True
-        payments = await read_payments(self._client, late, payee)
+        payments = await read_payments(self._client, late, payee, claim)
         paid = min(late.cost, sum(each.amount for each in payments))
         excess = paid - sum(each.refunded for each in payments) - (late.cost - late.share)
         for receipt, amount in spread_refund(excess, payments):
+            funds.forget()
             refund = partial(
                 self._client.payments.refund,
                 receipt,
@@ -234,6 +321,13 @@ class Claims:
             if not await self._send(late, Step.REFUND, amount, refund, receipt):
                 return False
         return True
+
+    def _is_delayed(self, late: LateCapture, step: Step, receipt: int = 0) -> bool:
+        """Whether the ledger has refused a step so recently that it is not sent again yet."""
+        last = self.refusals.get((late.hold, step))
+        if last is None or last.receipt != receipt:
+            return False
+        return self._client.now_ns() < last.retry_at_ns
 
     async def _send(
         self,
@@ -249,8 +343,7 @@ class Claims:
         payment does not delay the refund of another. A lasting refusal is stored in `refusals`,
         together with `amount`, for the watchdog to report.
         """
-        now_ns, last = self._client.now_ns(), self.refusals.get((late.hold, step))
-        if last and last.receipt == receipt and now_ns < last.retry_at_ns:
+        if self._is_delayed(late, step, receipt):
             return False
         try:
             await send()
@@ -259,8 +352,18 @@ class Claims:
         except RecordRefused as error:
             # Each refused attempt is a record in the log, so a lasting refusal delays the next one.
             if error.code not in _TRANSIENT:
-                retry_at_ns = now_ns + int(limits.CLAIM_RETRY_S * NS_PER_S)
+                retry_at_ns = self._client.now_ns() + int(limits.CLAIM_RETRY_S * NS_PER_S)
                 self.refusals[late.hold, step] = Refusal(error.code, amount, receipt, retry_at_ns)
             return False
         self.refusals.pop((late.hold, step), None)
         return True
+
+
+def _payment(late: LateCapture, claim: ClaimRow, available: int) -> int:
+    """Returns what a managed customer pays of a claim now, or 0.
+
+    It pays all of the claim if it can, and the share is then refunded. Otherwise it pays all but
+    the share, which is then waived.
+    """
+    amount = claim.rest if available >= claim.rest else claim.rest - late.share
+    return amount if 0 < amount <= available else 0

@@ -44,6 +44,7 @@ from tallystick_gateway.store import customers, key_changes, key_lookups, member
 from tallystick_gateway.store.api_keys import MAIN, ApiKey, Ends, Restrictions
 from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED, Customer
 from tallystick_gateway.store.debits import RETURN, Debit
+from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_gateway.top_up.service import open_debits
 
@@ -212,14 +213,18 @@ class Customers(Teams):
         return None
 
     async def claims(self, customer: Customer) -> list[ClaimRow] | None:
-        """Returns the open claims against a customer, or None if the gateway cannot read them.
+        """Returns a customer's open claims to the gateway's providers, or None if it cannot read
+        them. Its debts to other sellers are not the seller's business.
 
         It tries each of the customer's keys that the gateway has, until the ledger accepts one.
         """
+        joined = await to_thread(ProviderStore(self.database).all)
+        payees = {(await self.own_account()).account, *(each.file.account_id for each in joined)}
         for reader in await self.readers(customer):
             with suppress(AccessDenied):
                 rows = await self.client.claims(signer=reader)
-                return [x for x in rows if x.is_open and x.payer_account == customer.id]
+                own = (x for x in rows if x.is_open and x.payer_account == customer.id)
+                return [each for each in own if each.payee_account in payees]
         return None
 
     async def describe(self, customer: Customer) -> Json:

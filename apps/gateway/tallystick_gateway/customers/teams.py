@@ -14,6 +14,7 @@ from functools import partial
 
 from tallystick import (
     AccessDenied,
+    AccountRow,
     AsyncClient,
     InvalidArgument,
     MandateId,
@@ -433,11 +434,14 @@ class Teams:
 
     async def unit(self) -> UnitId:
         if self._unit is None:  # an account's unit never changes
-            row = await self.client.accounts.get(self.settings.account)
-            if row is None:
-                raise NotFound("The gateway's own account was not found on the ledger.")
-            self._unit = row.unit
+            self._unit = (await self.own_account()).unit
         return self._unit
+
+    async def own_account(self) -> AccountRow:
+        row = await self.client.accounts.get(self.settings.account)
+        if row is None:
+            raise NotFound("The gateway's own account was not found on the ledger.")
+        return row
 
     @asynccontextmanager
     async def reconciler(

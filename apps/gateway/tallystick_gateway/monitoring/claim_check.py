@@ -5,6 +5,7 @@ from contextlib import suppress
 from functools import partial
 
 from tallystick import AccessDenied, AsyncClient, ClaimRow, HoldId
+from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.claims import Claims, Step
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
@@ -29,17 +30,18 @@ class ClaimCheck:
         self._database = database
         self._providers = providers
         self._claims = claims
+        self._settings = settings
         self._amounts = AmountFormat(client, settings.unit)
         # Returns the value of `-k` for the seller's OWNER key, for the commands in the advice.
         self._owner = partial(owner_option, settings, providers.own.payee.signer.principal)
 
     async def problems(self) -> AsyncIterator[Problem]:
-        """Yields a problem for each refused refund, and then for each open claim.
+        """Yields a problem for each refused refund, and then for a limited number of open claims.
 
-        The watchdog lists only a limited number of problems. The seller's own come first, so that
-        no joined provider can crowd them out.
+        The seller's own claims come first, so that no joined provider can crowd them out. The rest
+        of each provider's claims are summed up in one problem.
         """
-        claims = self._claims
+        claims, max_claims = self._claims, limits.MAX_LISTED_PROBLEMS
         await claims.refresh()
         for (hold, step), refusal in [*claims.refusals.items()]:
             # A refused waiver or payment leaves its claim open, and is reported with that below.
@@ -55,10 +57,21 @@ class ClaimCheck:
         for provider in (each for each in self._providers if not each.is_removed):
             rows = await self._open_claims(provider)
             by_account = await self._customers([each.payer_account for each in rows])
-            for row in rows:
-                # A joined provider's account can also have claims from its other business.
-                if (customer := by_account.get(row.payer_account)) or provider.payee.is_own:
-                    yield self._describe(row, provider, customer)
+            # A joined provider's account can also have claims from its other business.
+            rows = [x for x in rows if provider.payee.is_own or x.payer_account in by_account]
+            listed, left_out = rows[:max_claims], rows[max_claims:]
+            max_claims -= len(listed)
+            for row in listed:
+                yield self._describe(row, provider, by_account.get(row.payer_account))
+            if left_out:
+                yield self._summarize(left_out, provider)
+
+    def _summarize(self, rows: list[ClaimRow], provider: Provider) -> Problem:
+        amount, settings = self._amounts.format(sum(each.rest for each in rows)), self._settings
+        values = {"count": f"{len(rows):,}", "amount": amount}
+        if not provider.payee.is_own:
+            return ProblemKind.PROVIDER_CLAIMS_LEFT_OUT.of(**values, provider=provider.name)
+        return ProblemKind.CLAIMS_LEFT_OUT.of(**values, file=settings.file(settings.key).resolve())
 
     async def _customers(self, accounts: list[bytes]) -> dict[bytes, Customer]:
         find = partial(customers.find_all, self._database.blocking, map(bytes.hex, accounts))

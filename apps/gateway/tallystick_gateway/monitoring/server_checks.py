@@ -24,7 +24,7 @@ from tallystick_gateway.routing.server_state import (
     Shared,
     Tick,
 )
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.server_faults import SILENT_FAULTS, ServerFault
 from tallystick_gateway.upstreams import discovery
 from tallystick_gateway.upstreams.client import Attempt, Upstreams
 
@@ -56,6 +56,8 @@ class _Watch:
         problem: What was stored under that key.
         finding: What its state listed.
         task: The latest test.
+        follows_silence: Whether that test was planned because a call had no output.
+        timeout: That of its running call.
     """
 
     upstream: Upstream
@@ -63,6 +65,20 @@ class _Watch:
     problem: Problem | None = None
     finding: Finding | None = None
     task: asyncio.Task[None] | None = None
+    follows_silence: bool = False
+    timeout: asyncio.Timeout | None = None
+
+    def end_queued_test(self) -> None:
+        """Ends a test for silence once a real call has had output, which proves the same.
+
+        The test has only queued behind that call. If it ran, it would push the call's prompt out
+        of the cache of a server with one slot.
+        """
+        if self.follows_silence and self.timeout and not self.timeout.expired():
+            health = self.upstream.health
+            test, output_at = health.state.test, health.tally.output_at
+            if test is None or (output_at is not None and output_at > test.started_at):
+                self.timeout.reschedule(0)
 
     def cancel_test(self) -> None:
         if self.task:
@@ -100,6 +116,7 @@ class ServerChecks:
         self._follow_catalog()
         for watch in self._watches.values():
             self._share(watch)
+            watch.end_queued_test()
             self._start_due_test(watch)
 
     async def probe(self) -> dict[str, bool]:
@@ -165,6 +182,8 @@ class ServerChecks:
         is_running = watch.task and not watch.task.done()
         if is_running or upstream.route.scales_to_zero or not upstream.provider.is_selling:
             return None
+        planned = upstream.health.state.planned
+        watch.follows_silence = planned is not None and planned.cause.fault in SILENT_FAULTS
         upstream.health.handle(Tick(generates=upstream.route.max_output > 0))
         if upstream.health.state.test is None:
             return None
@@ -174,17 +193,18 @@ class ServerChecks:
     async def _run_test(self, watch: _Watch) -> None:
         upstream = watch.upstream
         while test := upstream.health.state.test:
-            answer = await self._call(upstream, test)
+            answer = await self._call(watch, upstream, test)
             self._metrics.tested(upstream.provider.name, upstream.model, answer.fault)
             upstream.health.handle(answer)
         self._share(watch)
 
-    async def _call(self, upstream: Upstream, test: Diagnosis) -> Answered:
+    async def _call(self, watch: _Watch, upstream: Upstream, test: Diagnosis) -> Answered:
         route = upstream.route.model_copy(update={"stream_upstream": test.form.is_stream})
         cap = min(test.cap.tokens, route.default_cap) if test.cap.is_added else test.cap.tokens
         attempt, fault, retry_after_s = Attempt(), None, 0.0
         try:
-            async with asyncio.timeout(min(limits.TEST_TIMEOUT_S, route.answer_timeout_s)):
+            timeout_s = min(limits.TEST_TIMEOUT_S, route.answer_timeout_s)
+            async with asyncio.timeout(timeout_s) as watch.timeout:
                 await discovery.check_call(
                     self._upstreams, route, upstream.model, test.form.api, cap, attempt
                 )
@@ -198,6 +218,8 @@ class ServerChecks:
         except Exception as error:  # noqa: BLE001 - without an answer, the test would not back off
             log_bug(error)
             fault = ServerFault.BAD_RESPONSE
+        finally:
+            watch.timeout = None
         return Answered(fault, attempt.was_sent, retry_after_s, upstream.health.running > 0)
 
 

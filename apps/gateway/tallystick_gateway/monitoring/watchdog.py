@@ -7,7 +7,7 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -31,6 +31,7 @@ from tallystick_gateway.billing.payer import Payee, ProviderState
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
+from tallystick_gateway.monitoring.budget_check import BudgetCheck
 from tallystick_gateway.monitoring.call_checks import CallChecks
 from tallystick_gateway.monitoring.card_check import card_problems
 from tallystick_gateway.monitoring.claim_check import ClaimCheck
@@ -49,7 +50,7 @@ from tallystick_ledger.state_rows import AccountFlags
 from tallystick_ledger.time_zones import DAY_NS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
+MAX_LISTED: Final = limits.MAX_LISTED_PROBLEMS
 START_AFTER_S: Final = 2.0  # so that the first calls need not wait for the checks
 _REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
 _LEADER_ATTEMPTS: Final = 3
@@ -60,17 +61,19 @@ _OWN_RENEWALS: Final = {
     ProblemKind.FLOAT_KEY_DUE,
     ProblemKind.ZONE_DUE,
 }
+_SUMMARIES: Final = {ProblemKind.CLAIMS_LEFT_OUT, ProblemKind.PROVIDER_CLAIMS_LEFT_OUT}
 _LOSS_NOTICE_NS: Final = 4 * DAY_NS
 _RESTORE_NOTICE_NS: Final = 4 * DAY_NS  # a restore decision is valid for three days
 
 
 class CheckResults:
-    """The results of one check, by kind. `due` has each problem by its ID."""
+    """The results of one check, by kind. `due` has each listed problem by its ID."""
 
     def __init__(self) -> None:
         self.due: dict[ExpiryKind | None, dict[str, Problem]] = {
             kind: {} for kind in (None, *ExpiryKind)
         }
+        self.left_out_count = 0
         self.ends_s = dict.fromkeys(ExpiryKind, inf)
         self.ratios = dict.fromkeys(ExpiryKind, inf)
 
@@ -83,8 +86,10 @@ class CheckResults:
             self.note(problem.kind.of(**problem.values, **expiry.figures, state=state), kind)
 
     def note(self, problem: Problem, kind: ExpiryKind | None = None) -> None:
-        if len(self.due[kind]) < MAX_LISTED:
+        if len(self.due[kind]) < MAX_LISTED or problem.kind in _SUMMARIES:
             self.due[kind][problem.id] = problem
+        elif problem.id not in self.due[kind]:
+            self.left_out_count += 1
 
 
 _Check = Callable[[CheckResults], Awaitable[None]]
@@ -100,6 +105,7 @@ class Watchdog:
         scan: ExpiryScan,
         calls: CallChecks,
         claims: ClaimCheck,
+        budgets: BudgetCheck,
         ledger: LedgerHealth,
         metrics: Metrics,
     ) -> None:
@@ -110,11 +116,11 @@ class Watchdog:
         self._catalog = catalog
         self._costs = CostCheck(catalog, AmountFormat(client, catalog.settings.unit), client.now_ns)
         self._calls = calls
-        self._claims = claims
         self._ledger = ledger
         self._checks: dict[str, _Check] = {
             "the leader": self._check_leader,
-            "claims": self._check_claims,
+            "claims": partial(self._collect, claims.problems),
+            "budgets": partial(self._collect, budgets.problems),
             "uncharged calls": self._check_uncharged,
             "top-ups": self._check_top_ups,
             "settings": self._check_settings,
@@ -175,6 +181,9 @@ class Watchdog:
         problems = {each.id: each for each in current}
         for kind in (None, *ExpiryKind):
             problems |= self._due_renewals(kind)
+        if count := sum(runs[0].left_out_count for runs in self._findings.values()):
+            summary = ProblemKind.PROBLEMS_LEFT_OUT.of(count=f"{count:,}")
+            problems[summary.id] = summary
         logged = {
             x: at for x, at in self._logged_ns.items() if x in problems and now_ns < at + DAY_NS
         }
@@ -237,8 +246,10 @@ class Watchdog:
             await asyncio.sleep(limits.PROBE_EVERY_S)
         found.note(ProblemKind.LEDGER_UNREACHABLE.of())
 
-    async def _check_claims(self, found: CheckResults) -> None:
-        async for problem in self._claims.problems():
+    async def _collect(
+        self, problems: Callable[[], AsyncIterator[Problem]], found: CheckResults
+    ) -> None:
+        async for problem in problems():
             found.note(problem)
 
     async def _check_uncharged(self, found: CheckResults) -> None:

@@ -82,7 +82,8 @@ class Route(Section):
         cap_field: The field that carries the output cap in chat completions. If unset:
             `max_tokens`, until the server rejects that field. With DashScope,
             `max_completion_tokens` also limits thinking tokens.
-        context_length: The model's context, in tokens. If unset, the gateway asks the server.
+        context_length: The model's context, in tokens, which also caps an estimated prompt. If
+            unset, the gateway asks the server.
         max_input: The most tokens of a prompt, for a vendor that charges more for longer prompts.
             Without `tokenizer`, the gateway estimates a prompt's length.
         tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds

@@ -27,6 +27,7 @@ from tallystick_gateway.server_faults import ServerFault
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
 from tallystick_gateway.upstreams.connections import JsonBody, open_session
+from tallystick_gateway.upstreams.contexts import LOADED_MODELS_PATH, Contexts
 from tallystick_gateway.upstreams.model_list import ModelListReader, ServerStatus
 from tallystick_gateway.upstreams.networks import WrongNetwork
 from tallystick_proto.transport.http_settings import http_settings
@@ -64,6 +65,7 @@ class Attempt:
 class Upstreams:
     def __init__(self, *, check_s: float | None = None, logs_refusals: bool = True) -> None:
         """`check_s` replaces the short timeout of `check`, which then also returns `entries`."""
+        self.contexts = Contexts(self._read_loaded_models)
         self._check_s = check_s
         self._refusal_level = logging.WARNING if logs_refusals else logging.DEBUG
         self._sessions: dict[tuple[frozenset[str] | None, bool], aiohttp.ClientSession] = {}
@@ -80,6 +82,7 @@ class Upstreams:
         await self.close()
 
     async def close(self) -> None:
+        self.contexts.close()
         for _, check in self._checks.values():
             check.cancel()
         for session in self._sessions.values():
@@ -146,13 +149,10 @@ class Upstreams:
     async def post(
         self, request: Request, path: str, body: Json, attempt: Attempt | None = None
     ) -> aiohttp.ClientResponse:
-        """Posts JSON to the model server. The path is relative to `/v1`, or to the parent of `/v1`
-        if it starts with a slash. After a stale connection, it tries once on a new connection.
+        """Posts JSON to the model server, at a path as in `_url`. After a stale connection, it
+        tries once on a new connection.
         """
         route = request.route
-        url = f"{route.upstream}/{path}"
-        if path.startswith("/"):
-            url = route.upstream.removesuffix("/v1") + path
         headers = {
             "Accept": "text/event-stream" if body.get("stream") else "application/json",
             **_base_headers(route),
@@ -166,7 +166,7 @@ class Upstreams:
             headers["Connection"] = "close"
         send = partial(
             aiohttp.ClientSession.post,
-            url=url,
+            url=_url(route, path),
             headers=headers,
             allow_redirects=False,
             proxy=_http_settings(route.upstream).proxy,
@@ -238,18 +238,42 @@ class Upstreams:
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
             async with asyncio.timeout(self._check_s or limits.UPSTREAM_CHECK_S):
                 await reader.read()
-        return reader.status
+        if (status := reader.status).models:
+            self.contexts.note_listed(route.upstream, status.context_lengths)
+        return status
+
+    async def _read_loaded_models(self, route: Route) -> tuple[int | None, Json]:
+        share = ResponseBudget(*self._budgets, "")
+
+        async def read() -> tuple[int, Json]:
+            response = await self._get(route, LOADED_MODELS_PATH, {})
+            with closing(UpstreamBody(response, share)) as source:
+                if response.status != 200 or response.content_type != "application/json":
+                    return response.status, {}
+                return 200, source.parse(await source.read_all(limit=limits.MAX_EVENT_BYTES))
+
+        try:
+            return await share.run(read())
+        except (UpstreamError, RecursionError, *NETWORK_ERRORS) as error:
+            return None if isinstance(error, _CONNECT_ERRORS) else 0, {}
 
     async def _get(
         self, route: Route, path: str, headers: Mapping[str, str]
     ) -> aiohttp.ClientResponse:
         return await self._session(route).get(
-            f"{route.upstream}/{path}",
+            _url(route, path),
             headers={**_base_headers(route), **headers},
             allow_redirects=False,
             proxy=_http_settings(route.upstream).proxy,
             ssl=_http_settings(route.upstream).tls or True,
         )
+
+
+def _url(route: Route, path: str) -> str:
+    """A path is relative to `/v1`, or to the parent of `/v1` if it starts with a slash."""
+    if path.startswith("/"):
+        return route.upstream.removesuffix("/v1") + path
+    return f"{route.upstream}/{path}"
 
 
 def _base_headers(route: Route) -> dict[str, str]:

@@ -12,6 +12,9 @@ It uses the first of these that works:
 A tokenizer cannot count images, and does not know whether a template renders tools. So for such
 prompts, step 3 comes before step 2. A cache hit that the server reports in step 3 is ignored,
 because it may be the cancelled call's own.
+
+A server may drop a part of the prompt in silence, which only step 3 reveals. So step 3 comes first
+on Ollama, and for a prompt that exceeds the context. The other steps are capped at the context.
 """
 
 import asyncio
@@ -32,6 +35,7 @@ from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 _LAST_WORD: Final = re.compile(r"\s+\S{0,24}\s*\Z")
 _LABEL_BYTES: Final = 64  # per message; more than this may be a prompt in disguise
+_CONVERSATION_APIS: Final = ("chat/completions", "responses", "messages")  # with one prompt
 _TEMPLATE_FIELDS: Final = ("model", "messages", "tools", "documents", "chat_template_kwargs")
 _COUNTED_FIELDS: Final = (
     "model",
@@ -88,6 +92,7 @@ class Estimator:
         self._request = request
         self._tokenizer = tokenizer
         self._upstreams = upstreams
+        self._contexts = upstreams.contexts if upstreams else None  # also after a timeout
         self._counted: int | None = None
 
     async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> RecordedUsage:
@@ -96,34 +101,68 @@ class Estimator:
         """
         if tracker.is_exact:
             return tracker.used()
-        prompt = None if tracker.prompt else await self.prompt(may_probe=may_probe)
+        prompt = await self._missing_prompt(tracker, may_probe=may_probe)
         return tracker.used(prompt, await self.output(tracker))
 
     async def prompt_only(self, tracker: UsageTracker) -> RecordedUsage:
         """Returns the usage of a call whose client disconnected before any output."""
-        return tracker.prompt_only(None if tracker.prompt else await self.prompt(may_probe=True))
+        return tracker.prompt_only(await self._missing_prompt(tracker, may_probe=True))
+
+    async def _missing_prompt(self, tracker: UsageTracker, *, may_probe: bool) -> int | None:
+        if tracker.prompt:
+            return None
+        return await self.prompt(may_probe=may_probe) or self.capped(tracker.prompt_tokens)
 
     async def prompt(self, *, may_probe: bool) -> int | None:
         """Returns the prompt's token count, or None if only the fixed rates are left."""
         self._counted = self._counted or await self._count_prompt(may_probe=may_probe)
         return self._counted
 
+    def capped(self, tokens: int) -> int:
+        """Returns an estimate of the request's prompts, with each lowered to the known context."""
+        request = self._request
+        reported = self._contexts.length(request) if self._contexts else None
+        context = min(request.route.context_length or tokens, reported or tokens)
+        if tokens <= context or request.api.path in _CONVERSATION_APIS:
+            return min(tokens, context)
+        texts, inputs = request.prompt.texts, request.prompt.messages
+        if len(texts) != inputs or not request.prompt.text_bytes:  # token IDs, or a reranking
+            return min(tokens, context * inputs)
+        # Each input gets its share of the estimate, by size.
+        shares = (-(-tokens * utf8_size(each) // request.prompt.text_bytes) for each in texts)
+        return min(tokens, sum(min(each, context) for each in shares))
+
     async def _count_prompt(self, *, may_probe: bool) -> int | None:
         request, prompt = self._request, self._request.prompt
+        await self._update_context()
         has_media = prompt.images or prompt.files
         steps = [self._prompt_by_text]
-        if may_probe and request.route.probe_usage and request.api.generates:
-            # Only the server knows whether it reads a large schema or encrypted content as prompt.
-            is_opaque = request.size_bytes > prompt.text_bytes * 5 // 4 + limits.MAX_OPAQUE_BYTES
-            is_text = not (prompt.extras or has_media or self._has_long_labels or is_opaque)
-            steps.insert(len(steps) if is_text else 0, self._prompt_by_probe)
         if not has_media:
             steps[:0] = self._prompt_by_template, self._prompt_by_own_template
+        # Ollama reports no usage only for an answer that it has ended as a repetition.
+        if (may_probe or request.is_for_ollama) and request.route.probe_usage:
+            steps.insert(self._place_of_probe(len(steps)), self._prompt_by_probe)
         for step in steps:
             tokens = await step()
             if tokens and tokens <= new_tracker(request).max_prompt_tokens:
-                return tokens
+                return tokens if step == self._prompt_by_probe else self.capped(tokens)
         return None
+
+    def _place_of_probe(self, step_count: int) -> int:
+        """Returns how many of the other steps to try before the one-token request."""
+        request, prompt = self._request, self._request.prompt
+        estimate = request.prompt_estimate()
+        if request.is_for_ollama or self.capped(estimate) < estimate:
+            return 0
+        # Only the server knows whether it reads a large schema or encrypted content as prompt.
+        is_opaque = request.size_bytes > prompt.text_bytes * 5 // 4 + limits.MAX_OPAQUE_BYTES
+        has_media = prompt.images or prompt.files
+        is_text = not (prompt.extras or has_media or self._has_long_labels or is_opaque)
+        return step_count if is_text else step_count - 1
+
+    async def _update_context(self) -> None:
+        if self._contexts is not None:
+            await self._contexts.update(self._request, needs_latest=True)
 
     async def _prompt_by_template(self) -> int | None:
         request = self._request
@@ -165,7 +204,7 @@ class Estimator:
         """Resends the request with an output limit of one token, and returns the prompt token count
         that the model server reports.
         """
-        if self._upstreams is None:
+        if self._upstreams is None or not self._request.api.generates:
             return None
         request, tracker = self._request, new_tracker(self._request)
         stream = request.streams_upstream
@@ -187,7 +226,10 @@ class Estimator:
                             reader.read_event(event)
                         if not data:
                             break
-        return tracker.prompt_tokens if tracker.prompt else None
+        if tracker.prompt:
+            return tracker.prompt_tokens
+        await self._update_context()  # the model may have been loaded meanwhile
+        return None
 
     async def output(self, tracker: UsageTracker) -> int | None:
         """Returns the token count of the output that the model server has not counted.

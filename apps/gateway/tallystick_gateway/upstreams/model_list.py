@@ -24,7 +24,7 @@ _MAX_CONTEXT: Final = 10**9  # as in the settings
 _PAGE_SIZE: Final = 1_000  # the most that Anthropic allows
 _CONTEXT_FIELDS: Final = (
     "max_model_len",  # vLLM and SGLang
-    "context_length",  # OpenRouter and Together
+    "context_length",  # OpenRouter, Together, and a loaded model of Ollama
     "context_window",  # Groq
     "max_context_length",  # Mistral
     "max_input_tokens",  # Anthropic
@@ -109,13 +109,14 @@ class ModelListReader:
         name = ""
         for entry in objects_in(page.get("data"))[: limits.MAX_LISTED_MODELS - len(self._lengths)]:
             name = str(entry.get("id"))[:_MODEL_CHARACTERS]
-            self._lengths[name] = _context_length(entry)
+            self._lengths[name] = context_length(entry)
             self._is_openrouter |= "top_provider" in entry
             if not self._is_probe:
                 self._entries[name] = details.get(name, {}) | entry
         return name if page.get("has_more") is True else ""
 
 
-def _context_length(entry: Json) -> int:
+def context_length(entry: Json) -> int:
+    """Returns the context in a server's description of a model, or 0."""
     lengths = *map(entry.get, _CONTEXT_FIELDS), as_object(entry.get("meta")).get("n_ctx")
     return next((x for x in lengths if type(x) is int and 0 < x <= _MAX_CONTEXT), 0)

@@ -11,7 +11,8 @@ from tests.apps.gateway.conftest import HELLO, INPUT, OUTPUT, PRICES
 from tests.apps.gateway.waiting import until
 
 from tallystick import LimitOf, Meter, Scope, Signer, SigningKey
-from tallystick_gateway import Gateway, Payer, limits
+from tallystick_gateway import Gateway, Payer, Route, limits, refusals
+from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.metrics import Metrics
 
@@ -267,3 +268,24 @@ async def test_a_flagged_prompt_is_the_clients_error_and_a_brief_402_keeps_its_h
         model.status, model.refusal, model.refusal_headers = 402, {}, {"Retry-After": "7"}
         reply = await place.chat(gateway)
         assert (reply.status, reply.headers["Retry-After"]) == (502, "7")
+
+
+@pytest.mark.parametrize("status", [402, 429, 500])
+@pytest.mark.parametrize(
+    ("sent", "relayed"),
+    [
+        ("7", "7"),
+        ("1.5", "2"),
+        ("60", "59"),
+        ("999999999", "59"),
+        ("Fri, 01 Jan 2100 00:00:00 GMT", "59"),
+    ],
+)
+def test_a_relayed_retry_after_stays_below_a_minute(status, sent, relayed):
+    route = Route(upstream="http://127.0.0.1:1/v1", max_output=1)
+    assert upstream_error(route, "m", {}, status, sent).headers == {"Retry-After": relayed}
+
+
+def test_the_gateways_own_retry_after_stays_below_a_minute():
+    errors = refusals.quote_limit(), refusals.too_many_abandoned(60), refusals.card_pending(None)
+    assert [each.headers["Retry-After"] for each in errors] == ["59"] * 3

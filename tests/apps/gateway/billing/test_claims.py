@@ -4,15 +4,18 @@ Each hold is for 100, and each call costs 60.
 """
 
 import asyncio
+import itertools
+from collections import Counter
 from dataclasses import replace
 from decimal import Decimal
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from tests.apps.gateway.billing.worker import used
 
 from tallystick import ClaimOpen, ConnectionFailed, LimitOf, Scope, Signer, SigningKey
-from tallystick_gateway import limits
+from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.hold_journal import OpenHold
 from tallystick_gateway.billing.late_captures import LateCapture, grants_share
 from tallystick_gateway.billing.payer import ProviderState, read_claims
@@ -83,15 +86,21 @@ class Story:
         await self.worker.finish_tasks()
         return hold
 
+    async def refusal(self, payee=None):
+        with pytest.raises(ClaimOpen) as raised:
+            await self.worker.reserve(payee=payee)
+        return refusals.for_hold(raised.value).message
+
     async def problems(self):
         worker = self.worker
         worker.pass_time(6)
         own, lab = Provider("shop", worker.own, None), Provider("lab", worker.joined, None)
         providers = type("Providers", (list,), {"own": own})([own, lab])
         await self.client.units.load(worker.market.unit)
-        settings = SimpleNamespace(unit="TOKEN", profile=None)
+        settings = SimpleNamespace(unit="TOKEN", profile=None, key=Path("meter.key"), file=Path)
         check = ClaimCheck(self.client, worker.database, providers, worker.claims, settings)
-        return [each.kind.name async for each in check.problems()]
+        self.listed = [each async for each in check.problems()]
+        return [each.kind.name for each in self.listed]
 
 
 @pytest.fixture
@@ -146,8 +155,7 @@ async def test_the_first_call_after_a_top_up_pays_the_claim(story, worker, monke
     monkeypatch.setattr(limits, "REFUSAL_CACHE_S", 0)
     story.register()
     await story.late_call("", 0)
-    with pytest.raises(ClaimOpen):
-        await worker.reserve()
+    assert "add funds" in await story.refusal()
     await story.set_balance(160)
     worker.holds = worker.new_holds("another worker")
     await worker.reserve()
@@ -317,3 +325,89 @@ async def test_nothing_is_refunded_for_a_capture_that_a_restore_has_lost(story, 
     ).records
     await worker.claims.note(replace(lost, time_ns=capture.timestamp_ns))
     assert (story.balance, worker.claims.unsettled) == (10, {})
+
+
+async def test_a_share_that_was_refunded_by_hand_is_not_returned_again(story, worker):
+    owner = await with_meter_key(worker, 14)
+    await story.late_call("0.25", 60)
+    (refusal,) = worker.claims.refusals.values()
+    await story.client.payments.refund(refusal.receipt, refusal.amount, signer=owner)
+    of = LimitOf.key(worker.own.signer.public_key)
+    await story.client.limits.set(of, worker.market.unit, 999, signer=owner)
+    worker.pass_time(limits.CLAIM_RETRY_S)
+    await worker.claims.settle_all()
+    assert (story.balance, worker.claims.unsettled) == (15, {})
+
+
+@pytest.mark.parametrize("cause", ["own key", "unknown capture", "raised"])
+async def test_funds_are_not_advised_for_a_claim_that_they_would_not_end(story, worker, cause):
+    story.register(is_managed=cause != "own key")
+    first, second = await story.expired_holds("", 0, worker.joined, count=2)
+    for hold in (first,) if cause == "unknown capture" else (first, second):
+        await hold.settle(USED)
+    await worker.finish_tasks()
+    if cause != "own key":
+        signer = worker.joined.signer
+        await story.client.holds.capture_usage(second.id, "input=50", final=True, signer=signer)
+    worker.pass_time(limits.CLAIM_WAIT_S)
+    assert "add funds" not in await story.refusal(worker.joined)
+
+
+def count_reads(worker, monkeypatch):
+    """Counts the requests for balances and rows, and the records in pages of history."""
+    counts = Counter()
+    for name, method in (("accounts", "get"), ("rows", "get"), ("history", "page")):
+        real = getattr(owner := type(getattr(worker.client, name)), method)
+
+        async def counted(*arguments, name=name, real=real, **options):
+            found = await real(*arguments, **options)
+            counts[name] += len(found.records) if name == "history" else 1
+            return found
+
+        monkeypatch.setattr(owner, method, counted)
+    return counts
+
+
+async def test_a_round_reads_unpayable_claims_and_the_balance_once(story, worker, monkeypatch):
+    story.register()
+    for hold in await story.expired_holds("0.25", 0, count=6):
+        await hold.settle(USED)
+    await worker.finish_tasks()
+    reads = count_reads(worker, monkeypatch)
+    await worker.claims.settle_all()
+    assert (reads, story.owed) == ({"rows": 1, "accounts": 1}, 360)
+    await story.set_balance(2 * 45 + 44)  # each refund of 15 is needed for the next claim
+    await worker.claims.settle_all()
+    assert (story.balance, story.owed) == (44, 240)
+
+
+async def test_a_claims_payments_are_found_without_reading_the_others(story, worker, monkeypatch):
+    story.register(is_managed=False)
+    holds = await story.expired_holds("0.25", 0, count=8)
+    for hold in holds:
+        await hold.settle(USED)
+    await worker.finish_tasks()
+    await story.set_balance(7 * 60)
+    await story.client.claims.waive(holds[0].id, signer=worker.own.signer)
+    for hold, amount in itertools.product(holds[1:], (50, 10)):
+        await story.client.claims.pay(hold.id, amount, story.account)
+    reads = count_reads(worker, monkeypatch)
+    await worker.claims.settle_all()
+    assert (story.balance, worker.claims.unsettled) == (7 * 15, {})
+    assert reads["history"] <= 8 + 7 * 4  # each capture, and one short page for each paid claim
+
+
+async def test_the_list_sums_up_the_claims_that_it_leaves_out(story, worker, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_LISTED_PROBLEMS", 1)
+    story.register(is_managed=False)
+    joined = [await worker.reserve(payee=worker.joined) for _ in range(2)]
+    for hold in (*await story.expired_holds("", 0, count=4), *joined):
+        await hold.settle(USED)
+    await worker.finish_tasks()
+    assert await story.problems() == ["CLAIM_OPEN", "CLAIMS_LEFT_OUT", "PROVIDER_CLAIMS_LEFT_OUT"]
+    left_out = [(each.values["count"], each.values["amount"]) for each in story.listed[1:]]
+    assert left_out == [("3", "0.18 TOKEN"), ("2", "0.12 TOKEN")]
+    for each in await story.client.claims(signer=worker.own.signer):
+        if each.claim != joined[0].id:
+            await story.client.claims.waive(each.claim, signer=worker.own.signer)
+    assert await story.problems() == ["PROVIDER_CLAIM_OPEN"]

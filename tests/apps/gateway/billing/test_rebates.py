@@ -16,6 +16,7 @@ from tallystick import (
     UnknownKey,
     parse_usage,
 )
+from tallystick_gateway import refusals
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.rebates import rebated_prompt
 from tallystick_gateway.calls.outcome import Ending, Outcome
@@ -97,7 +98,7 @@ async def test_a_provider_bears_only_its_own_failures(worker, monkeypatch):
         assert (await fail(await begin(worker, payee, **usage), outage)).amount == cost
 
 
-async def test_a_crash_rebates_three_own_calls_that_nothing_else_has_ended(worker):
+async def test_a_crash_rebates_all_own_calls_that_nothing_else_has_ended(worker):
     worker.pricing = await worker.publish(CACHED)
     left, ended, joined = [await begin(worker, x) for x in (None, None, worker.joined)]
     left.hold.forgo_rebate()
@@ -113,7 +114,31 @@ async def test_a_crash_rebates_three_own_calls_that_nothing_else_has_ended(worke
     assert not Journal(worker.directory / "first").open_holds[left.hold.id].rebate
     await worker.finish_tasks()
     costs = [worker.ledger.state.holds[x.hold.id].captured for x in (left, ended, joined, *running)]
-    assert (costs[:3], sorted(costs[3:])) == ([FULL + 8, FULL, FULL], [REBATED] * 3 + [FULL])
+    assert (costs[:3], sorted(costs[3:])) == ([FULL + 8, FULL, FULL], [REBATED] * 4)
+    assert (await fail(await begin(worker))).amount == REBATED  # none of them has counted
+
+
+async def test_only_the_gateways_stop_is_rebated_beyond_the_limit(worker):
+    worker.pricing = await worker.publish(CACHED)
+    stop, suspension = refusals.shutting_down().outage, refusals.hold_expired().outage
+    server, full_disk = Outage.SERVER, refusals.journal_full().outage
+    endings = [stop, suspension, server, full_disk, server, server, full_disk, stop, suspension]
+    costs = [(await fail(await begin(worker), each)).amount for each in endings]
+    assert costs == [REBATED] * 5 + [FULL] * 2 + [REBATED] * 2
+    assert (await fail(await begin(worker, worker.joined), stop)).amount == FULL
+
+
+@pytest.mark.parametrize(("was_refused", "cost"), [(False, REBATED), (True, FULL)])
+async def test_a_suspended_gateway_rebates_unless_a_renewal_was_refused(worker, was_refused, cost):
+    worker.pricing = await worker.publish(CACHED)
+    call = await begin(worker)
+    call.hold.renew_at = 0
+    if was_refused:
+        worker.before(worker.client.holds, "extend", UnknownKey(Code.UNKNOWN_SIGNER))
+        await worker.holds.renew_due()
+    worker.pass_time(1_000)
+    await worker.holds.renew_due()
+    assert (await fail(call, Outage.STOP)).amount == cost
 
 
 async def test_only_an_outage_of_the_ledger_excuses_a_failed_renewal(worker, monkeypatch):

@@ -104,26 +104,20 @@ async def test_a_restart_charges_each_journal_to_its_payees_at_their_prices(work
     assert not (worker.directory / "journal-1").exists()
 
 
-async def test_a_second_crash_keeps_the_first_decision_about_a_rebate(worker, monkeypatch):
+async def test_power_cuts_do_not_charge_late_calls_again(worker):
     """The rebate lowers the prompt from 10 tokens to 3, and the cost from 60 to 46."""
-    monkeypatch.setattr(limits, "CLOSE_WAIT_S", 0)
-    rebate = Rebate(worker.payer.principal, used("input=3").usage)
-    for is_admitted, earned in ((True, 46), (False, 46 + 60)):
+    rebate, path = (
+        Rebate(worker.payer.principal, used("input=3").usage),
+        worker.directory / "journal",
+    )
+    for _ in range(3):
         worker.holds.journal.record((await worker.reserve()).id, USED, rebate)
-        is_capturing = asyncio.Event()
-
-        async def hang(is_capturing=is_capturing):
-            is_capturing.set()
-            await asyncio.Event().wait()
-
-        worker.before(worker.client.holds, "capture_usage", hang)
-        for decision in (is_admitted, not is_admitted):
-            await worker.holds.settlement.close()
-            worker.holds = worker.new_holds()
-            worker.holds.settlement.admit_rebate = AsyncMock(return_value=decision)
-            worker.holds.settlement.recover([worker.own], {})
-            await is_capturing.wait()
-        assert await worker.earned() == (earned, 0)
+    on_disk = path.read_text()
+    worker.pass_time(1_000)
+    for _ in range(2):
+        path.write_text(on_disk)
+        await restart(worker)
+        assert await worker.earned() == (3 * 46, 0)
 
 
 async def test_a_rebate_can_be_dropped_before_any_usage_and_after_the_end(worker):

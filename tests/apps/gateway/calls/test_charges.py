@@ -238,7 +238,7 @@ async def test_a_key_that_keeps_abandoning_calls_gets_429(place):
             await cancel(place, gateway, CHAT, {"messages": HELLO}, 0)
         reply = await place.chat(gateway)
     assert reply.error == (429, "too_many_abandoned")
-    assert 1 <= int(reply.headers["retry-after"]) <= 60
+    assert 1 <= int(reply.headers["retry-after"]) <= 59
 
 
 async def test_a_call_without_output_costs_only_a_reported_prompt(place):

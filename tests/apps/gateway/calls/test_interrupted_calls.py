@@ -1,6 +1,8 @@
 """Which endings of a real stream give an unreported prompt the cache price."""
 
+import asyncio
 import json
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -8,8 +10,11 @@ from tests.apps.gateway.conftest import INPUT, MODEL, OUTPUT, PRICES
 from tests.apps.gateway.waiting import until
 
 from tallystick import NameKind
-from tallystick_gateway import Gateway, limits
+from tallystick_gateway import Gateway, Route, limits
+from tallystick_gateway.apis import CHAT
 from tallystick_gateway.asgi.responder import Responder
+from tallystick_gateway.calls.aborted_call import read_prompt_usage
+from tallystick_gateway.upstreams.estimates import new_tracker
 
 ROUTE = {"running_usage": False, "probe_usage": False, "prices": PRICES | {"cache_read": "1000"}}
 BODY = MODEL | {"messages": [{"role": "user", "content": "x" * 4_496}], "stream": True}
@@ -47,6 +52,56 @@ async def test_a_connection_that_ends_early_is_rebated_but_no_response_that_says
             reply = await place.post(gateway, "chat/completions", BODY)
             assert place.earned - before == cost, ending
             assert reply.events[-1]["tallystick"]["cost"] == f"{cost / 1_000:.3f} TOKEN"
+
+
+def usage(prompt, **details):
+    counts = {"prompt_tokens": prompt, "completion_tokens": 90, "prompt_tokens_details": details}
+    return {"choices": [], "usage": counts}
+
+
+async def test_only_the_prompts_counts_are_taken_after_an_abort(place):
+    hit, cached = usage(900, cached_tokens=800), 100 * INPUT + 800 + 3 * OUTPUT
+    async with Gateway(place.settings(ROUTE)) as gateway:
+        for stream, cost in (
+            ([*TOKENS, ABORT, hit, "[DONE]"], cached),
+            ([*TOKENS, ABORT, *TOKENS, ABORT, usage(900), hit, usage(5_000)], cached),
+            ([*TOKENS, ABORT | {"usage": hit["usage"]}, usage(5_000, cached_tokens=0)], cached),
+            ([*TOKENS, ABORT, usage(900)], 900 * INPUT + 3 * OUTPUT),
+            ([*TOKENS, ABORT, "[DONE]", hit], FULL),
+            ([*TOKENS, ABORT, "malformed", hit], FULL),
+            ([ABORT, hit], 0),
+        ):
+            place.model.raw, before = events(*stream), place.earned
+            reply = await place.post(gateway, "chat/completions", BODY)
+            assert place.earned - before == cost, stream
+            assert (reply.text.count("w "), "aborted" in reply.text) == (3 * bool(cost), True)
+
+
+async def test_the_usage_after_an_abort_is_awaited_only_briefly(monkeypatch):
+    route = Route(upstream="http://127.0.0.1:1/v1", max_output=9)
+    request = CHAT.parse(BODY, {"m-small": route})
+    for drain_s, prompt in ((60, 900), (0, 1_000)):
+        monkeypatch.setattr(limits, "DRAIN_S", drain_s)
+        late = json.dumps(usage(900, cached_tokens=800)).encode()
+        body = SimpleNamespace(
+            read=lambda late=late, silent_s=60 - drain_s: asyncio.sleep(silent_s, late),
+            split=lambda data, _: [data],
+        )
+        tracker = new_tracker(request)
+        await read_prompt_usage(body, CHAT.reader(request, tracker), [])
+        assert tracker.prompt_tokens == prompt
+
+
+async def test_one_stop_rebates_all_of_a_customers_streams(place):
+    vars(place.model).update(stops_at=3, counts="end")
+    async with aiohttp.ClientSession(headers={"x-api-key": place.api_key}) as http:
+        async with Gateway(place.settings(ROUTE, stop_after_s=0)) as gateway:
+            url = f"{gateway.url}/chat/completions"
+            responses = [await http.post(url, json=BODY) for _ in range(5)]
+            for response in responses:
+                while b"w2" not in await response.content.readline():
+                    pass
+        assert place.earned == 5 * REBATED
 
 
 async def test_a_client_that_stalls_its_stream_gets_no_rebate(place, monkeypatch):

@@ -39,9 +39,9 @@ async def test_before_the_first_card_only_prompts_within_the_first_band_are_quot
     room = 500 - worker.plan(upstream).request.prompt_bound()
     for content, expected in (
         ("Hello!" + "x" * room, 2),
-        ("Hello!" + "x" * (room + 1), (503, "60")),
-        ([IMAGE], (503, "60")),
-        ([PDF], (503, "60")),
+        ("Hello!" + "x" * (room + 1), (503, "59")),
+        ([IMAGE], (503, "59")),
+        ([PDF], (503, "59")),
     ):
         assert await price(worker, upstream, [{"role": "user", "content": content}]) == expected
 
@@ -50,14 +50,14 @@ async def test_x402_agents_get_no_offer_that_a_quote_cannot_price(worker):
     upstream, short = await worker.upstream({"prices": BANDED}), [{"role": "user", "content": "x"}]
     named, anonymous = Caller("", worker.payer.principal), Caller("", ANONYMOUS)
     assert await price(worker, upstream, short, caller=named) == (402, None)
-    assert await price(worker, upstream, caller=named) == (503, "60")
-    assert await price(worker, upstream, short, caller=anonymous) == (503, "60")
+    assert await price(worker, upstream, caller=named) == (503, "59")
+    assert await price(worker, upstream, short, caller=anonymous) == (503, "59")
     for messages, offers in ((short, 1), (LONG, 0)):
         plan = worker.plan(upstream, caller=named, messages=messages)
         assert len(await worker.x402().offers(plan)) == offers
 
 
-@pytest.mark.parametrize(("wait_s", "retry_after"), [(20, "21"), (80, "60")])
+@pytest.mark.parametrize(("wait_s", "retry_after"), [(20, "21"), (80, "59")])
 async def test_a_refusal_says_when_the_card_takes_effect(worker, wait_s, retry_after):
     upstream = await worker.upstream({"prices": BANDED})
     publish_as_own(upstream, (await worker.publish(ON_CARD, effective_in_s=100 + wait_s)).card)
@@ -68,10 +68,10 @@ async def test_a_refusal_says_when_the_card_takes_effect(worker, wait_s, retry_a
 async def test_only_the_gateways_own_accepted_card_sells_at_other_prices(worker):
     upstream, old = await worker.upstream({"prices": BANDED}), (await worker.publish(OLD)).card
     upstream.provider.quotes.use_cards([old], ())
-    assert await price(worker, upstream) == (503, "60")
+    assert await price(worker, upstream) == (503, "59")
     publish_as_own(upstream, worker.pricing.card, old)
     assert await price(worker, upstream) == 7
-    for accepted, expected in ((3_500_000, 7), (3_499_999, (503, "60"))):
+    for accepted, expected in ((3_500_000, 7), (3_499_999, (503, "59"))):
         bands = {0: {"input": accepted, "output": 8 * 10**6}}
         assert await price(worker, replace(upstream, accepted=AcceptedPrices(bands))) == expected
 
@@ -82,9 +82,9 @@ async def test_a_route_never_sells_by_the_card_of_another_route(worker):
     flat, other = (RoutePrices.of("m", x) for x in (PRICES, BANDED | {"input": "1000"}))
     reordered = RoutePrices.of("m", dict(reversed(BANDED.items())))
     for routes, card, expected in (
-        ([flat, own], worker.pricing.card, (503, "60")),
+        ([flat, own], worker.pricing.card, (503, "59")),
         ([own], worker.pricing.card, 2),
-        ([other, own], old, (503, "60")),
+        ([other, own], old, (503, "59")),
         ([flat, own, other], old, 7),
         ([reordered, own], old, 7),
         ([other], old, 7),  # the request was parsed before the change
@@ -111,6 +111,6 @@ async def test_a_card_that_a_restore_has_lost_gives_way_to_its_predecessor(worke
     new = (await worker.publish(ON_CARD)).card
     lost = replace(new, row=replace(new.row, card=b"c" * 16))
     publish_as_own(upstream, lost)
-    assert await price(worker, upstream) == (503, "60")
+    assert await price(worker, upstream) == (503, "59")
     publish_as_own(upstream, old, lost)
     assert await price(worker, upstream) == 7

@@ -21,6 +21,7 @@ from tallystick_gateway.store import custody_seed, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.top_up.debits import Debits
+from tallystick_ledger.state_rows import ClaimRow, ClaimStatus
 
 pytestmark = pytest.mark.asyncio
 
@@ -341,3 +342,14 @@ async def test_closing_waits_for_running_calls_and_open_disputes(seller):
     for reopen in (service.replace_key(team), service.pause(team, is_paused=False)):
         with pytest.raises(Rejected, match="is closed"):
             await reopen
+
+
+async def test_a_customer_owes_only_what_the_gateways_providers_claim(seller):
+    market, (team, _) = seller.place.market, await seller.team(money=0)
+    other = (await market.client.accounts.open(market.unit, signer=market.payee)).id
+    for number, (payee, amount) in enumerate(((market.payee_account, 7), (other, 39))):
+        claim = ClaimRow(
+            bytes([number + 1]) * 16, team.id, payee, amount, 0, 0, 1, 0, ClaimStatus.OPEN
+        )
+        market.cluster.ledger.state.claims.put(claim.claim, claim)
+    assert (await seller.service.describe(team))["owed"] == "0.007"

@@ -51,6 +51,7 @@ class FakeModel:
     raw_headers: dict[str, str] | None = None
     breaks_after: int | None = None  # fails after this many tokens per choice
     stops_at: int | None = None  # waits for `goes_on` after this many tokens per choice
+    is_busy: bool = False  # new calls wait for `goes_on`, as behind other customers' calls
     goes_on: asyncio.Event = field(default_factory=asyncio.Event)
     asked: list[Answered] = field(default_factory=list)
     tests: list[Answered] = field(default_factory=list)  # a gateway's own, which come at any time
@@ -70,11 +71,14 @@ class FakeModel:
         body = await request.json() if request.body_exists else {}
         if api not in self._mode.apis or api == "messages/count_tokens":
             self.probes.append(request.path)
-            return self._probe(request.path, body)
+            is_ps = (self.mode, request.path) == ("ollama", "/api/ps")
+            return self._loaded_models() if is_ps else self._probe(request.path, body)
         call = Answered(body, dict(request.headers), api)
         is_test = request.headers.get("X-Request-Id") == "health-check"
         (self.tests if is_test else self.asked).append(call)
         try:
+            if self.is_busy:
+                await self.goes_on.wait()
             if self.status != 200:
                 headers = self.refusal_headers
                 return web.json_response(self.refusal, status=self.status, headers=headers)
@@ -93,6 +97,19 @@ class FakeModel:
             return self.prompt_tokens
         words = _words([body.get(name) for name in _PROMPT_FIELDS.split()])
         return PROMPT_TOKENS if self.mode == "default" else len(words)
+
+    def _count_what_fits(self, body: Json) -> int:
+        """Drops the oldest messages until a prompt fits, and cuts a last one that does not."""
+        name = "input" if isinstance(body.get("input"), list) else "messages"
+        while self._count(body) > self.context and len(body.get(name, ())) > 1:
+            body = body | {name: body[name][1:]}
+        return min(self._count(body), self.context)
+
+    def _loaded_models(self) -> web.Response:
+        """Ollama loads a model for its first call."""
+        names = {_tagged(each.body["model"]) for each in self.asked if each.choices}
+        loaded = [{"name": x, "model": x, "context_length": self.context} for x in names]
+        return self._json({"models": loaded})
 
     def _probe(self, path: str, body: Json) -> web.Response:
         """Serves the requests that run no model."""
@@ -145,6 +162,8 @@ class FakeModel:
         cap_field = next((name for name in fields.get(api, mode.cap_fields) if name in body), "")
         cap = None if self.ignores_cap else body.get(cap_field)
         prompts = [self._count(body | {"prompt": each}) for each in _batch(body.get("prompt"))]
+        if mode.name == "ollama":
+            prompts = [self._count_what_fits(body)]
         total = max(prompts) + ((cap or 0) if mode.context_includes_cap else 0)
         if total > self.context and mode.context_error:
             sizes = {"context": self.context, "prompt": max(prompts), "cap": cap, "total": total}
@@ -269,6 +288,10 @@ class FakeModel:
             scores = [(each["index"], each["relevance_score"]) for each in found["results"]]
             return self._json([{"index": i, "score": x, "meta_info": None} for i, x in scores])
         return self._json(found)
+
+
+def _tagged(model: str) -> str:
+    return model if ":" in model else f"{model}:latest"
 
 
 def _batch(value: Any) -> list[Any]:

@@ -307,6 +307,9 @@ class Messages(Format):
         if self.mode.name == "vllm":
             usage = {"input_tokens": self.call.prompt_tokens, "output_tokens": 0}
             message = self.with_usage(message, usage)
+        elif self.mode.name == "ollama":  # a guess, which includes the messages that it drops
+            size = sum(len(x["role"]) + len(str(x["content"])) for x in self.call.body["messages"])
+            message = self.with_usage(message, {"input_tokens": size // 4, "output_tokens": 0})
         return [{"type": "message_start", "message": message}]
 
     def add(self, _index: int, token: Token) -> list[Any]:

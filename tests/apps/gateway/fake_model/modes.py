@@ -1,7 +1,8 @@
 """How real model servers differ, as data: one `Mode` per server, each with its sources.
 
-Only the llama.cpp mode is checked against the real server (`tests/real/test_fake.py`). Where a
-mode names no source for a behavior, it follows OpenAI's API as the `openai` package types it.
+The llama.cpp mode, and the Ollama mode's counts of prompts, are checked against the real servers
+(`tests/real/test_fake.py`). Where a mode names no source for a behavior, it follows OpenAI's API as
+the `openai` package types it.
 """
 
 from dataclasses import dataclass
@@ -73,7 +74,9 @@ _MODES = (
     ),
     # No `n` or cached tokens: openai/openai.go. Ignores `max_completion_tokens`: ollama/ollama
     # #7125. A failure ends the stream without an error: middleware/openai.go. Parallel tool calls
-    # share index 0: NousResearch/hermes-agent#3468. Routes: server/routes.go.
+    # share index 0: NousResearch/hermes-agent#3468. Routes: server/routes.go. Observed with 0.24.0:
+    # it drops old messages to fit its context, `message_start` has a guess of the prompt, and
+    # `/api/ps` has the context of each loaded model.
     Mode(
         "ollama",
         apis=_OPENAI_APIS | {"messages"},

@@ -44,7 +44,7 @@ async def test_each_call_costs_its_band(place, seller):
     await seller.client.names.ensure([(NameKind.METER, "cache_read")])
     async with seller.run(a=prices):
         refused = await place.chat(seller.gateway, model="a", messages=LONG)
-        assert (refused.error, refused.headers["Retry-After"]) == ((503, "no_price"), "60")
+        assert (refused.error, refused.headers["Retry-After"]) == ((503, "no_price"), "59")
         place.api_key, undiscounted = discounted, place.api_key
         assert await cost(seller) == "discount_not_applicable"
         place.api_key = undiscounted

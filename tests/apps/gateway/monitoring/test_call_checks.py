@@ -14,9 +14,10 @@ from tests.apps.gateway.upstreams.small_tokenizer import folder
 from tests.apps.gateway.waiting import until
 from tests.client.fake_node import Manner
 
-from tallystick import AsyncClient
+from tallystick import AsyncClient, NameKind
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_gateway import ApiKeys, Gateway, limits
+from tallystick_gateway.monitoring import watchdog
 from tallystick_gateway.monitoring.problem_list import list_problems
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import maintenance, status
@@ -116,3 +117,19 @@ async def test_a_finding_about_counts_survives_a_restore(place, hub, folder, tmp
         assert len(status.read_findings(database)) == 1
         # What a customer's own request leaves unchecked does not count against the provider.
         await make_calls("hello" * 20, 20, limits.FINDING_CALLS, temperature=2 * is_padded)
+
+
+async def test_the_list_says_how_many_problems_it_leaves_out(place, monkeypatch):
+    monkeypatch.setattr(watchdog, "MAX_LISTED", 1)
+    routes = {
+        x: {**place.settings().routes["m-small"].model_dump(exclude_unset=True)} for x in "abc"
+    }
+    routes = {name: each | {"prices_confirmed": False} for name, each in routes.items()}
+    names = [(NameKind.MODEL, each) for each in routes]
+    await place.market.client.names.ensure(names, signer=place.market.payee)
+    async with (
+        Gateway(place.settings(routes=routes)),
+        cured(place.directory, ProblemKind.PROBLEMS_LEFT_OUT) as problem,
+    ):
+        assert problem.values["count"] == "2"
+        monkeypatch.setattr(watchdog, "MAX_LISTED", 3)

@@ -35,9 +35,10 @@ __all__ = ["home", "place", "quick_checks", "quick_tests", "receiver"]
 CURED_IN_A_SHOP = """
     AUTHORITY_DUE CERTIFICATE_DUE CERTIFICATE_EXPIRED CERTIFICATE_NOT_YET_VALID CLOCK_JUMP
     CLOCK_LEAP CALLS_UNCHARGED CLAIM_AWAITS_FUNDS REFUND_REFUSED WAIVER_REFUSED
+    CLAIMS_LEFT_OUT EXPIRED_HOLDS_COUNT
 """
 # billing/test_claims.py follows the cures of these, without a running gateway.
-CURED_BY_A_WORKER = ["CLAIM_OPEN", "PROVIDER_CLAIM_OPEN"]
+CURED_BY_A_WORKER = ["CLAIM_OPEN", "PROVIDER_CLAIM_OPEN", "PROVIDER_CLAIMS_LEFT_OUT"]
 
 
 def test_every_kind_of_problem_is_cured_by_a_test():

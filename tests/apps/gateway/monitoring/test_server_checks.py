@@ -291,7 +291,8 @@ async def test_a_server_that_scales_to_zero_gets_only_customers_calls(place, ser
         await place.chat(gateway)
         async with cured(place.directory, ProblemKind.SERVER_FAILS, server.url):
             server.failure = None
-    assert (len(place.model.asked), place.model.tests, place.model.probes) == (1, [], [])
+    # The one other request went with the call, which woke the server anyway.
+    assert (len(place.model.asked), place.model.tests, place.model.probes) == (1, [], ["/api/ps"])
 
 
 @pytest.mark.parametrize("is_stream", [False, True])
@@ -311,3 +312,19 @@ async def test_a_cap_that_leaves_no_answer_is_listed_until_it_is_raised(
         async with cured(place.directory, ProblemKind.CAP_BEFORE_ANSWER, "10 tokens"):
             await stack.aclose()
             await stack.enter_async_context(Gateway(place.settings({"default_output": "auto"})))
+
+
+async def test_a_queued_test_ends_once_the_slow_call_has_output(place, monkeypatch):
+    monkeypatch.setattr(limits, "STALLED_CALL_S", 0.05)
+    model = place.model
+    vars(model).update(stops_at=0, tokens=100, pause_s=0.5)
+    async with Gateway(place.settings()) as gateway:
+        call = asyncio.create_task(place.chat(gateway, stream=True))
+        await until(lambda: model.asked)
+        first_token, model.goes_on, model.is_busy = model.goes_on, asyncio.Event(), True
+        await until(lambda: model.tests)
+        monkeypatch.setattr(limits, "STALLED_CALL_S", 0.6)
+        first_token.set()
+        await until(model.tests[0].is_over.is_set)
+        assert (call.done(), model.tests[0].sent) == (False, 0)
+        call.cancel()
