@@ -71,6 +71,7 @@ def wait_for(condition: Callable[[], _T], what: str, timeout_s: float = 60) -> _
 class LlamaServer:
     url: str  # up to /v1
     log: Path
+    process: subprocess.Popen
     _offset: int = 0
 
     def take_tasks(self, at_least: int = 1) -> list[Task]:
@@ -114,7 +115,7 @@ def llama_server(log: Path, *options: str | Path) -> Iterator[LlamaServer]:
         return re.search(r"server is listening on (http://127\.0\.0\.1:\d+)", text)
 
     try:
-        yield LlamaServer(wait_for(address, "llama-server to start")[1] + "/v1", log)
+        yield LlamaServer(wait_for(address, "llama-server to start")[1] + "/v1", log, process)
     finally:
         process.kill()
         process.wait()

@@ -28,6 +28,7 @@ class RealGateway:
     url: str  # the gateway's, up to /v1
     api_key: str
     customer: Client
+    process: subprocess.Popen | None = None
     _balance: int = processes.MONEY
 
     def take_charge(self) -> int:

@@ -1,13 +1,15 @@
-"""The fake model server's llama.cpp mode responds as the real llama-server does."""
+"""The fake model server responds as the real llama-server does, and counts prompts as Ollama."""
 
 import asyncio
 from itertools import groupby
 
 import pytest
 from tests.apps.gateway import fake_model
-from tests.real import calls
+from tests.real import calls, ollama
 from tests.real.calls import APIS, CHAT, COMPLETIONS, COUNTING, MESSAGES, documents, find
 from tests.real.llama import CONTEXT_TOKENS, total_usage
+
+from tallystick_cluster.layout import free_addresses
 
 pytestmark = [pytest.mark.real, pytest.mark.extended]
 streamed_or_not = pytest.mark.parametrize("stream", [False, True], ids=["json", "stream"])
@@ -145,3 +147,25 @@ async def test_fake_matches_real_server_for_embeddings(embedding_server, fake):
     assert shape(await ask(fake, "embeddings", body)) == shape(real)
     body["input"], fake.prompt_tokens, fake.context = "cat " * 700, 702, 512
     assert await ask(fake, "embeddings", body) == await ask(embedding_server, "embeddings", body)
+
+
+async def test_fake_matches_ollama_for_a_chat_that_exceeds_its_context(tmp_path):
+    def observe(server):
+        with calls.connect(server.url.removesuffix("/v1")) as client:
+            before = client.get("/api/ps").json()
+            events = documents(client.post("/v1/messages", json=body))
+            (loaded,) = client.get("/api/ps").json()["models"]
+            counters = "/tokenize", "/v1/messages/count_tokens"
+            statuses = [client.post(path, json=body).status_code for path in counters]
+        guess, counted = find(events, "input_tokens")
+        assert 0.9 * context < counted <= context
+        return before, loaded["name"], loaded["context_length"], guess, statuses
+
+    turns = [{"role": each, "content": "cat " * 10} for each in ("user", "assistant")] * 100
+    body = calls.text_request(MESSAGES, "", 2, stream=True, messages=turns[:-1])
+    context = ollama.CONTEXT_TOKENS
+    with ollama.ollama_server(tmp_path, *free_addresses(1)) as server:
+        real = observe(server)
+    async with fake_model.running("ollama") as fake:
+        fake.context = context
+        assert await asyncio.to_thread(observe, fake) == real

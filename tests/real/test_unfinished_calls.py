@@ -1,0 +1,140 @@
+"""An unfinished call costs no more than the finished one, on Ollama and on llama.cpp.
+
+Each row makes a call twice, once to its end and once cut short. The rows cover each pair of values.
+`pytest -s` prints the two charges.
+"""
+
+import itertools
+import signal
+import string
+from contextlib import ExitStack, suppress
+
+import httpx
+import pytest
+from tests.real import calls
+from tests.real.calls import CHAT, MESSAGES, RESPONSES
+from tests.real.interruptible_shop import (
+    CAP,
+    GATEWAY,
+    LLAMA,
+    OLLAMA,
+    OUTPUT_MODULUS,
+    InterruptibleShop,
+    model_of,
+)
+from tests.tiers import first_in_ci
+
+pytestmark = pytest.mark.real
+FITS, EXCEEDS, REPEATED = "fits", "exceeds the context", "repeated"
+IDLE, BUSY = "idle", "busy"
+TOKENIZER, NONE = "tokenizer", "no tokenizer"
+LEAVES, SERVER_STOPS = "client leaves", "server stops"
+GATEWAY_STOPS, GATEWAY_DIES = "gateway stops", "gateway dies"
+ROWS = [
+    (OLLAMA, MESSAGES, EXCEEDS, BUSY, TOKENIZER, LEAVES),
+    (OLLAMA, MESSAGES, EXCEEDS, IDLE, NONE, GATEWAY_STOPS),
+    (OLLAMA, MESSAGES, EXCEEDS, IDLE, TOKENIZER, GATEWAY_DIES),
+    (OLLAMA, MESSAGES, FITS, IDLE, NONE, LEAVES),
+    (OLLAMA, MESSAGES, FITS, BUSY, NONE, SERVER_STOPS),
+    (OLLAMA, CHAT, EXCEEDS, IDLE, TOKENIZER, LEAVES),
+    (OLLAMA, CHAT, EXCEEDS, BUSY, NONE, LEAVES),
+    (OLLAMA, CHAT, EXCEEDS, BUSY, NONE, GATEWAY_DIES),
+    (OLLAMA, CHAT, FITS, IDLE, TOKENIZER, SERVER_STOPS),
+    (OLLAMA, CHAT, REPEATED, IDLE, NONE, GATEWAY_STOPS),
+    (OLLAMA, RESPONSES, EXCEEDS, IDLE, NONE, SERVER_STOPS),
+    (OLLAMA, RESPONSES, EXCEEDS, BUSY, TOKENIZER, GATEWAY_STOPS),
+    (OLLAMA, RESPONSES, REPEATED, IDLE, TOKENIZER, LEAVES),
+    (OLLAMA, RESPONSES, FITS, IDLE, NONE, GATEWAY_DIES),
+    (LLAMA, CHAT, EXCEEDS, IDLE, NONE, LEAVES),
+    (LLAMA, CHAT, REPEATED, BUSY, NONE, LEAVES),
+    (LLAMA, CHAT, REPEATED, IDLE, TOKENIZER, GATEWAY_DIES),
+    (LLAMA, MESSAGES, REPEATED, BUSY, TOKENIZER, SERVER_STOPS),
+    (LLAMA, MESSAGES, FITS, IDLE, NONE, LEAVES),
+    (LLAMA, RESPONSES, REPEATED, IDLE, NONE, SERVER_STOPS),
+    (LLAMA, RESPONSES, FITS, BUSY, TOKENIZER, GATEWAY_STOPS),
+]
+SENTENCES = (
+    "The river runs past the old mill, and the children walk along its bank after school.",
+    "In the morning the baker opens her shop, and the smell of fresh bread fills the street.",
+    "Many people in the town keep a small garden behind the house, with beans and apple trees.",
+)
+STORY = {"role": "user", "content": "Write a very long story about this town."}
+_LETTERS = itertools.cycle(string.ascii_uppercase)
+OTHER_CUSTOMERS = {"model": "smol", "messages": [STORY], "max_tokens": CAP, "temperature": 0}
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    with ExitStack() as stack:
+        yield InterruptibleShop(tmp_path_factory.mktemp("unfinished"), stack)
+
+
+def request(server, api, prompt, tokenizer):
+    """Returns a chat of about 400 tokens, or of 3,500 if it exceeds the context."""
+    turns = zip(itertools.cycle(("user", "assistant")), itertools.cycle(SENTENCES))
+    earlier = itertools.islice(turns, 150 if prompt == EXCEEDS else 16)
+    chat = [*({"role": role, "content": text} for role, text in earlier), STORY]
+    fields = {"model": model_of(server, has_tokenizer=tokenizer == TOKENIZER), "temperature": 0}
+    fields["input" if api == RESPONSES else "messages"] = chat
+    if server == LLAMA:
+        fields["ignore_eos"] = True
+        if prompt == FITS:  # a new first word, so that the server's cache does not have it
+            chat[0]["content"] = f"{next(_LETTERS)}. {chat[0]['content']}"
+    # Ollama must go on for longer than the gateway waits for the usage of a cancelled call.
+    cap = CAP if server == OLLAMA else 200
+    return calls.text_request(api, "", cap, stream=True) | fields
+
+
+def finish(shop, api, body):
+    calls.post(shop.gateway.url, api, body, shop.gateway.api_key)
+    return shop.gateway.take_charge()
+
+
+def cut_short(shop, server, api, body, load, end):
+    with ExitStack() as stack:
+        client = stack.enter_context(calls.connect(shop.gateway.url, shop.gateway.api_key))
+        response = stack.enter_context(client.stream("POST", api, json=body))
+        lines = response.iter_lines()
+        has_output = any(calls.find(calls.parse_event(each), "delta") for each in lines)
+        if load == BUSY:
+            stack.enter_context(shop.busy(server, OTHER_CUSTOMERS))
+        if has_output and end != LEAVES:
+            # After SIGTERM, llama-server would serve its running calls to their end.
+            is_killed = end == GATEWAY_DIES or (server, end) == (LLAMA, SERVER_STOPS)
+            how = signal.SIGKILL if is_killed else signal.SIGTERM
+            with (
+                shop.stopping(server if end == SERVER_STOPS else GATEWAY, how),
+                suppress(httpx.TransportError),
+            ):
+                for _ in lines:
+                    pass
+            shop.start(GATEWAY)
+        response.close()
+        return shop.gateway.take_charge()
+
+
+def test_the_rows_cover_each_pair():
+    values = [{*column} for column in zip(*ROWS, strict=True)]
+    wanted = {x for a, b in itertools.combinations(values, 2) for x in itertools.product(a, b)}
+    assert wanted == {pair for row in ROWS for pair in itertools.combinations(row, 2)}
+
+
+@pytest.mark.parametrize(("server", "api", "prompt", "load", "tokenizer", "end"), first_in_ci(ROWS))
+def test_an_unfinished_call_costs_no_more(shop, server, api, prompt, load, tokenizer, end):
+    shop.start(server)
+    shop.start(GATEWAY)
+    body = request(server, api, prompt, tokenizer)
+    if prompt == REPEATED:
+        finish(shop, api, body | {"max_output_tokens" if api == RESPONSES else "max_tokens": 1})
+    finished = finish(shop, api, body)
+    unfinished = cut_short(shop, server, api, request(server, api, prompt, tokenizer), load, end)
+    print(f"\nfinished {finished:,}, unfinished {unfinished:,}: {unfinished / (finished or 1):.2f}")
+    if (server, prompt) == (LLAMA, EXCEEDS):  # it refuses the prompt
+        assert finished == unfinished == 0
+        return
+    if (server, end) != (LLAMA, LEAVES):  # there the gateway reads on for the cache hit
+        assert unfinished % OUTPUT_MODULUS < finished % OUTPUT_MODULUS, "it was not cut short"
+    assert unfinished <= 1.15 * finished
+    # Only a rebate may make the prompt much cheaper, and only llama.cpp has a cache price.
+    is_rebated = server == LLAMA and prompt == FITS and end != LEAVES
+    assert unfinished >= finished * (0.07 if is_rebated else 0.7)
