@@ -80,8 +80,8 @@ CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 EXTENDED_PROGRAMS := $(REAL)/node/vercel.mjs $(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp \
 	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl
-REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(IDENTITY) \
-	$(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
+REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/ollama/bin/ollama $(REAL)/chat.gguf $(REAL)/embed.gguf \
+	$(IDENTITY) $(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
 OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp
 
 .PHONY: help
@@ -328,7 +328,7 @@ test-external: build
 		echo "Set EXTERNAL_DATA to the folder with the data: tests/external/README.md" >&2; exit 1; }
 	@$(BIN)/pytest tests/external $(SUITE_FLAGS)
 
-# Tests the gateway with llama-server and client libraries. The first run downloads them and models.
+# Tests the gateway with llama-server, Ollama and client libraries. The first run downloads them.
 .PHONY: test-real
 test-real: build $(REAL_PROGRAMS) $(VENV)/.stamp-browser
 	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real $(SUITE_FLAGS)
@@ -350,6 +350,13 @@ $(REAL)/llama/bin/llama-server:
 	@echo "==> llama.cpp from conda-forge (1 GB)"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/llama" \
 		--override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
+
+$(REAL)/ollama/bin/ollama:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> Ollama from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/ollama" --override-channels \
+		--channel conda-forge 'ollama=0.24.0=cpu*'
 
 $(REAL)/grpcurl/bin/grpcurl:
 	@command -v micromamba >/dev/null || { \

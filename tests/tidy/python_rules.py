@@ -118,8 +118,8 @@ FOLDER_LAYERS: Final = {
     """,
     "tallystick_gateway.customers": "key_records budgets plan *",
     "tallystick_gateway": """
-        limits server_faults errors error_codes wording claim_problems server_problems problems refusals
-        settings background price_lists isolation billing
+        limits server_faults errors error_codes wording claim_problems server_problems problems
+        refusals settings background price_lists isolation billing
         metrics apis asgi facts upstreams store api_keys hub routing top_up customers revocations
         calls selling monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,
