@@ -10,11 +10,20 @@ from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from tests.apps.gateway.billing.worker import used
 
-from tallystick import ClaimOpen, ConnectionFailed, LimitOf, Scope, Signer, SigningKey
+from tallystick import (
+    ClaimOpen,
+    ConnectionFailed,
+    LimitOf,
+    ProtocolError,
+    Scope,
+    Signer,
+    SigningKey,
+)
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.hold_journal import OpenHold
 from tallystick_gateway.billing.late_captures import LateCapture, grants_share
@@ -411,3 +420,150 @@ async def test_the_list_sums_up_the_claims_that_it_leaves_out(story, worker, mon
         if each.claim != joined[0].id:
             await story.client.claims.waive(each.claim, signer=worker.own.signer)
     assert await story.problems() == ["PROVIDER_CLAIM_OPEN"]
+
+
+@pytest.mark.parametrize("meanwhile", ["waived", "raised", "paid in part"])
+async def test_a_claim_is_read_again_before_it_is_paid(story, worker, meanwhile):
+    story.register()
+    hold, signer = await story.late_call("", 0, worker.joined), worker.joined.signer
+    await story.set_balance(500)
+    steps = {
+        "waived": lambda: story.client.claims.waive(hold.id, signer=signer),
+        "raised": lambda: raise_claim(story, hold),
+        "paid in part": lambda: story.client.claims.pay(hold.id, 10, story.account),
+    }
+    worker.before(worker.claims, "_read_claim", steps[meanwhile])
+    await worker.claims.settle_all()
+    expected = {"waived": (500, 0, 0), "raised": (500, 100, 1), "paid in part": (440, 0, 0)}
+    assert (story.balance, story.owed, len(worker.claims.unsettled)) == expected[meanwhile]
+
+
+async def raise_claim(story, hold):
+    """Lets the provider capture 100 instead of 60, while the customer has nothing."""
+    balance, signer = story.balance, hold.payee.signer
+    await story.set_balance(0)
+    await story.client.holds.capture_usage(hold.id, "input=50", final=True, signer=signer)
+    await story.set_balance(balance)
+
+
+async def test_the_balance_is_read_again_after_a_payment(story, worker):
+    story.register()
+    for hold in await story.expired_holds("", 0, count=2):
+        await hold.settle(USED)
+    await worker.finish_tasks()
+    await story.set_balance(70)
+    await worker.claims.settle_all()
+    assert (story.balance, await story.problems()) == (10, ["CLAIM_AWAITS_FUNDS"])
+
+
+async def test_a_later_refund_pays_an_earlier_claim_in_the_same_round(story, worker):
+    story.register()
+    worker.before(worker.client.payments, "refund", ConnectionFailed("Down."))
+    for hold in await story.expired_holds("0.5", 60, count=2):
+        await hold.settle(USED)
+        await worker.finish_tasks()
+    worker.claims.unsettled = dict(reversed(worker.claims.unsettled.items()))
+    await worker.claims.settle_all()
+    assert (story.balance, story.owed) == (0, 0)
+
+
+async def test_a_call_settles_only_its_own_payers_claims(story, worker):
+    story.register()
+    await story.late_call("", 0)
+    await story.set_balance(60)
+    other = replace(worker.payer, account=(await story.client.accounts.open(worker.market.unit)).id)
+    read = AsyncMock(wraps=worker.claims._read_claims)
+    worker.claims._read_claims = read
+    assert await worker.claims.clear(other, worker.own)
+    assert ([*read.call_args.args[0]], story.owed) == ([], 60)
+
+
+async def test_funds_are_no_longer_advised_once_the_claim_is_raised(story, worker, monkeypatch):
+    monkeypatch.setattr(limits, "REFUSAL_CACHE_S", 0)
+    story.register()
+    hold = await story.late_call("", 0, worker.joined)
+    assert "add funds" in await story.refusal(worker.joined)
+    await raise_claim(story, hold)
+    assert "add funds" not in await story.refusal(worker.joined)
+
+
+@pytest.mark.parametrize("obstacle", ["frozen", "revoked", "refused"])
+async def test_no_payment_is_sent_that_cannot_succeed(story, worker, obstacle):
+    story.register()
+    await story.late_call("", 0, worker.joined)
+    await story.set_balance(60)
+    if obstacle == "frozen":
+        await story.client.accounts.freeze(story.account)
+    elif obstacle == "revoked":
+        worker.joined.state |= ProviderState.KEY_REVOKED
+    else:
+        await story.client.accounts.freeze(worker.joined.account, signer=worker.joined.signer)
+        await worker.claims.settle_all()
+    records = len(worker.ledger.log)
+    await worker.claims.settle_all()
+    assert (story.owed, len(worker.ledger.log)) == (60, records)
+
+
+async def test_a_claim_stays_unsettled_if_its_share_cannot_be_waived(story, worker):
+    story.register()
+    await with_meter_key(worker, 14)
+    await story.late_call("0.25", 0)
+    await story.set_balance(45)
+    for _ in range(2):
+        await worker.claims.settle_all()
+    assert (story.balance, story.owed, len(worker.claims.unsettled)) == (0, 15, 1)
+
+
+@pytest.mark.parametrize(
+    ("fails", "error", "owed"),
+    [
+        ("_end_claim", ProtocolError("Malformed."), 60),
+        ("_end_claim", ConnectionFailed("Down."), 120),
+        ("_read_claims", ProtocolError("Malformed."), 120),
+    ],
+)
+async def test_only_an_outage_ends_a_round(story, worker, caplog, fails, error, owed):
+    story.register()
+    for hold in await story.expired_holds("", 0, count=2):
+        await hold.settle(USED)
+    await worker.finish_tasks()
+    await story.set_balance(120)
+    worker.before(worker.claims, fails, error)
+    await worker.claims.settle_all()
+    assert (story.owed, "Cannot settle" in caplog.text) == (owed, not error.retryable)
+
+
+async def test_a_claim_is_new_for_five_seconds(story, worker):
+    await story.late_call("", 0)
+    (claim,) = worker.ledger.state.claims
+    for seconds, is_new in ((4, True), (2, False)):
+        worker.pass_time(seconds)
+        assert worker.claims.is_new(claim) == is_new
+
+
+async def test_what_the_seller_has_captured_beyond_the_call_is_not_refunded(story, worker):
+    story.register(is_managed=False)
+    hold = await story.late_call("0.25", 0)
+    await raise_claim(story, hold)
+    await story.set_balance(100)
+    await story.client.claims.pay(hold.id, 100, story.account)
+    await worker.claims.settle_all()
+    assert story.balance == 15
+
+
+async def test_the_expiry_of_another_hold_is_no_share_and_no_payment(story, worker):
+    story.register(is_managed=False)
+    await story.grant("0.25")
+    await worker.reserve()
+    worker.pass_time(EXPIRED_S)  # the next RESERVE's record has that hold's expiry
+    hold = await story.late_call("", 0)
+    await story.set_balance(50)
+    await story.client.claims.pay(hold.id, 50, story.account)
+    other = await story.client.accounts.open(worker.market.unit)
+    await story.client.units.issue(worker.market.unit, other.id, 100)
+    await story.client.holds.reserve(other.id, worker.own.account, 100)
+    await story.set_balance(10)
+    worker.pass_time(EXPIRED_S)  # and so has the next payment's
+    await story.client.claims.pay(hold.id, 10, story.account)
+    await worker.claims.settle_all()
+    assert story.balance == 15

@@ -13,6 +13,7 @@ from tallystick import LimitOf, LimitWindow
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.billing.expired_holds import ExpiredHold, StillCounted
+from tallystick_gateway.billing.spendable import read_allowance
 from tallystick_gateway.errors import ApiError
 from tallystick_gateway.monitoring.budget_check import BudgetCheck
 from tallystick_gateway.routing.plan import Caller
@@ -64,6 +65,7 @@ async def test_a_refusal_names_the_expired_holds_and_their_end(worker, of_key):
     refusal = await call(worker, payer, max_tokens=100)
     assert (refusal.status, refusal.headers) == (429, {"Retry-After": "59"})
     assert refusal.message.startswith(f"{CAUSE} spending limit, until {end} UTC.")
+    assert "total limit is 0.20 TOKEN." in refusal.message
     assert "other requests" not in refusal.message
     worker.pass_time(3_490)
     assert int((await call(worker, payer, max_tokens=100)).headers["Retry-After"]) <= 11
@@ -98,6 +100,27 @@ async def test_another_members_expired_holds_are_not_blamed(worker):
     await outlast_holds(worker, await worker.with_spend_key())
     refusal = await call(worker, await with_budget(worker), 1_000, max_tokens=1_000)
     assert "expired" not in refusal.message
+
+
+async def test_each_bound_counts_only_the_holds_that_it_applies_to(worker):
+    client, unit, account = worker.client, worker.market.unit, worker.payer.account
+    payer, mandated = await with_budget(worker, of_key=False), await worker.mandated(2_000)
+    to_payee = LimitOf.payee(account, worker.own.account)
+    await client.limits.set(to_payee, unit, 2_000, window=LimitWindow.HELD)
+    await client.limits.set(LimitOf.key(payer.spend_key), unit, 2_000)
+    for each in (payer, mandated):
+        await worker.reserve(900, each)
+    now_ns, provider_key = client.now_ns() + S, worker.own.signer.public_key
+    hold = ExpiredHold(b"h", account, worker.own.account, payer.spend_key, b"", now_ns, now_ns, 1)
+    holds = [hold, replace(hold, key=provider_key, amount=10)]
+    holds.append(replace(hold, key=b"a teammate's", payee=worker.joined.account, amount=100))
+
+    async def counted(payer):
+        read = await read_allowance(client, payer, worker.own, 0, 0, holds)
+        return sorted(each.expired.amount for each in read.bounds)
+
+    assert await counted(payer) == [0, 0, 1, 111]  # the balance, HELD, the key, the account
+    assert await counted(mandated) == [0, 10]
 
 
 async def test_only_a_customer_with_an_affected_budget_is_listed(worker):
