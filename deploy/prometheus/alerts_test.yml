@@ -16,7 +16,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node does not respond.
+              summary: Node a does not respond.
+              description: >-
+                Read its log and its exit code, and start it again. After exit code 3, first do what
+                the log says.
               runbook: docs/operations/monitoring.md#node-down
   - name: TallystickQuorumLost
     interval: 30s
@@ -37,6 +40,9 @@ tests:
           - exp_labels: {severity: critical, job: tallystick-node}
             exp_annotations:
               summary: The ledger has no leader and accepts no payments.
+              description: >-
+                Run `tallystick status`. Start the nodes that are down, and check the network
+                between them. Delete no node's data.
               runbook: docs/operations/monitoring.md#quorum-lost
   - name: TallystickDiskNearlyFull
     interval: 30s
@@ -52,7 +58,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node's disk is nearly full.
+              summary: The disk of node a is nearly full.
+              description: >-
+                Run `tallystick status`, which says why the node deletes no old log, and end that
+                cause. Otherwise enlarge the disk. Never delete files in db/.
               runbook: docs/operations/monitoring.md#disk-nearly-full
   - name: TallystickDiskFull
     interval: 30s
@@ -68,7 +77,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node rejects writes because its disk is full.
+              summary: Node a rejects writes because its disk is full.
+              description: >-
+                Run `tallystick status`, which says why the node deletes no old log, and end that
+                cause. Otherwise enlarge the disk. Never delete files in db/.
               runbook: docs/operations/monitoring.md#disk-nearly-full
   - name: TallystickDiskFilling
     interval: 30s
@@ -84,7 +96,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node's disk will be full within three days.
+              summary: The disk of node a will be full within three days.
+              description: >-
+                Run `tallystick status`, which says why the node deletes no old log, and end that
+                cause. Otherwise enlarge the disk. Never delete files in db/.
               runbook: docs/operations/monitoring.md#disk-nearly-full
   - name: TallystickMemoryNearlyFull
     interval: 30s
@@ -102,7 +117,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node will soon lack the memory to restart.
+              summary: Node a will soon lack the memory to restart.
+              description: >-
+                Give it more memory before you restart it.
               runbook: docs/operations/monitoring.md#memory-nearly-full
   - name: TallystickQuotaNearlyFull
     interval: 30s
@@ -116,7 +133,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-node, quota: recent_envelopes}
             exp_annotations:
-              summary: A principal has nearly used up a quota.
+              summary: A principal has nearly used up the quota recent_envelopes.
+              description: >-
+                Run `tallystick status` with an AUDIT key, which names the principal. Have it send
+                less, or raise the quota.
               runbook: docs/operations/monitoring.md#quota-nearly-full
   - name: TallystickQuotaFilling
     interval: 1m
@@ -132,7 +152,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, quota: idempotency_keys}
             exp_annotations:
-              summary: A principal will reach a quota within three days.
+              summary: A principal will reach the quota idempotency_keys within three days.
+              description: >-
+                Run `tallystick status` with an AUDIT key, which names the principal. Have it send
+                less, or raise the quota.
               runbook: docs/operations/monitoring.md#quota-nearly-full
   - name: TallystickQuotaHigh
     interval: 30s
@@ -148,7 +171,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, quota: open_holds}
             exp_annotations:
-              summary: A principal has many idempotency keys or open holds.
+              summary: A principal has used much of the quota open_holds.
+              description: >-
+                Run `tallystick status` with an AUDIT key, which names the principal. Have it send
+                less, or raise the quota.
               runbook: docs/operations/monitoring.md#quota-nearly-full
   - name: TallystickPoolExhausted
     interval: 30s
@@ -162,7 +188,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a, pool: watches}
             exp_annotations:
-              summary: A node keeps refusing connections or watches.
+              summary: Node a keeps refusing watches.
+              description: >-
+                Let each program share one client. All clients behind a proxy count as one host.
               runbook: docs/operations/monitoring.md#pool-exhausted
   - name: TallystickAlarm
     interval: 30s
@@ -178,7 +206,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a, kind: wrong_clock}
             exp_annotations:
-              summary: A node has raised an alarm.
+              summary: Node a has raised the alarm wrong_clock.
+              description: >-
+                Read the node's log, and run `tallystick status`.
               runbook: docs/operations/monitoring.md#alarm-raised
   - name: TallystickFramesRejected
     interval: 30s
@@ -192,7 +222,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a, reason: forged}
             exp_annotations:
-              summary: A node has rejected a message from a peer.
+              summary: Node a has rejected a message from a peer (forged).
+              description: >-
+                Read the node's log, and run `tallystick status`.
               runbook: docs/operations/monitoring.md#alarm-raised
   - name: TallystickFollowerLagging
     interval: 30s
@@ -208,7 +240,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, peer: "2"}
             exp_annotations:
-              summary: A follower is more than 1,000 log entries behind.
+              summary: Node 2 is more than 1,000 log entries behind.
+              description: >-
+                That is expected while it joins or recovers. Otherwise check that it runs, and check
+                its disk, processor and network.
               runbook: docs/operations/monitoring.md#follower-lagging
   - name: TallystickCertificateExpiring
     interval: 30s
@@ -222,7 +257,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node's certificate expires within 60 days.
+              summary: The certificate of node a expires within 60 days.
+              description: >-
+                Run `tallystick status` for the date. Then renew the certificate with `tallystick
+                node renew`.
               runbook: docs/operations/monitoring.md#certificate-expiring
   - name: TallystickCaExpiring
     interval: 30s
@@ -236,7 +274,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: The CA of a node's certificate expires within 60 days.
+              summary: The CA of node a expires within 60 days.
+              description: >-
+                Add a new CA with `tallystick authority add`, and then renew each node's
+                certificate.
               runbook: docs/operations/monitoring.md#certificate-expiring
   - name: TallystickNodeNotReady
     interval: 30s
@@ -252,7 +293,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node is running, but does not take part in the ledger.
+              summary: Node a is running, but does not take part in the ledger.
+              description: >-
+                Run `tallystick status`, which says why. That is expected while the node joins or
+                recovers.
               runbook: docs/operations/monitoring.md#node-not-ready
   - name: TallystickLeaderUnstable
     interval: 30s
@@ -269,6 +313,9 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-node}
             exp_annotations:
               summary: The leader has changed more than five times in 15 minutes.
+              description: >-
+                Unless you are restarting nodes, check for packet loss, starved processors, slow
+                disks and wrong clocks.
               runbook: docs/operations/monitoring.md#leader-unstable
   - name: TallystickOverloaded
     interval: 30s
@@ -286,7 +333,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a, code: OVERLOADED}
             exp_annotations:
-              summary: A node keeps rejecting envelopes as OVERLOADED.
+              summary: Node a keeps rejecting envelopes as OVERLOADED.
+              description: >-
+                Run `tallystick status`. If no disk is full and no quota is used up, the ledger is
+                at its capacity.
               runbook: docs/operations/monitoring.md#overloaded
   - name: TallystickBackupOld
     # The test's clock starts at 0, so earlier backups have negative times.
@@ -304,6 +354,8 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-node}
             exp_annotations:
               summary: No backup has been reported for 26 hours.
+              description: >-
+                Run `tallystick backup` by hand to see why it fails.
               runbook: docs/operations/monitoring.md#backup-old
   - name: TallystickArchiveWriterDown
     interval: 30s
@@ -322,6 +374,9 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-node}
             exp_annotations:
               summary: The archive has not been brought up to date for ten minutes.
+              description: >-
+                Read the output of `tallystick backup --follow`, and start it again. Nodes delete no
+                log meanwhile, so payments stop when the disks are full.
               runbook: docs/operations/monitoring.md#archive-behind
   - name: TallystickArchiveBehind
     interval: 30s
@@ -337,7 +392,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: No epoch has been signed for two days, so the nodes' disks are filling.
+              summary: Node a has had no signed epoch for two days, so its disk is filling.
+              description: >-
+                Read the output of `tallystick backup --follow`, and check that a majority of the
+                nodes has an [archive] section.
               runbook: docs/operations/monitoring.md#archive-behind
   - name: TallystickArchiveFailing
     interval: 30s
@@ -353,7 +411,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node keeps finding the archive unreachable or damaged.
+              summary: Node a keeps finding the archive unreachable or damaged.
+              description: >-
+                The node's log says what is wrong. Repair a damaged archive at once with `tallystick
+                backup --repair`: it may be the only copy of old log.
               runbook: docs/operations/monitoring.md#archive-failing
   - name: TallystickGatewayDown
     interval: 30s
@@ -369,7 +430,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: A gateway does not respond.
+              summary: Gateway a does not respond.
+              description: >-
+                Read its log, and start it again with the same directory, so that it charges the
+                calls in its journal.
               runbook: docs/operations/monitoring.md#gateway-down
   - name: TallystickGatewayLedgerUnreachable
     interval: 30s
@@ -385,7 +449,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: A gateway cannot reach the ledger and rejects all calls.
+              summary: Gateway a cannot reach the ledger and rejects all calls.
+              description: >-
+                Run `tallystick status` with the gateway's profile, on its machine.
               runbook: docs/operations/monitoring.md#gateway-cannot-serve
   - name: TallystickGatewayJournalFull
     interval: 30s
@@ -401,7 +467,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: A gateway cannot write its journal and rejects all calls.
+              summary: Gateway a cannot write its journal and rejects all calls.
+              description: >-
+                Free space on the disk of the gateway's directory.
               runbook: docs/operations/monitoring.md#gateway-cannot-serve
   - name: TallystickGatewayOverloaded
     interval: 30s
@@ -417,7 +485,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: A gateway is overloaded and rejects new calls.
+              summary: Gateway a is overloaded and rejects new calls.
+              description: >-
+                Raise `max_calls` or `--workers`, or add a replica.
               runbook: docs/operations/monitoring.md#gateway-cannot-serve
   - name: TallystickGatewayErrors
     interval: 30s
@@ -439,7 +509,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: More than 5% of a gateway's responses are server errors.
+              summary: More than 5% of the responses of gateway a are server errors.
+              description: >-
+                Run `tallystick gateway status`. The gateway's log names a failing model server.
               runbook: docs/operations/monitoring.md#gateway-errors
   - name: TallystickGatewayUncharged
     interval: 30s
@@ -455,7 +527,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: The ledger has refused to charge a call that a gateway served.
+              summary: The ledger has refused to charge a call that gateway a served.
+              description: >-
+                Run `tallystick gateway uncharged`, which says why.
               runbook: docs/operations/monitoring.md#calls-not-charged
   - name: TallystickGatewayDatabaseUnreachable
     interval: 30s
@@ -471,7 +545,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
             exp_annotations:
-              summary: A gateway cannot reach its database and rejects new calls.
+              summary: Gateway a cannot reach its database and rejects new calls.
+              description: >-
+                Check PostgreSQL, or the disk that has gateway.db. The gateway reconnects by itself.
               runbook: docs/operations/monitoring.md#gateway-cannot-serve
   - name: TallystickGatewayProviderFailing
     interval: 30s
@@ -491,7 +567,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
             exp_annotations:
-              summary: More than 20% of the calls to a provider fail.
+              summary: More than 20% of the calls to the provider x fail.
+              description: >-
+                Calls fall back to other providers. Read the gateway's log for the cause, and tell
+                the provider.
               runbook: docs/operations/monitoring.md#provider-failing
   - name: TallystickGatewayProviderUnhealthy
     interval: 30s
@@ -507,7 +586,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
             exp_annotations:
-              summary: A provider's server is unhealthy most of the time.
+              summary: A server of the provider x is unhealthy most of the time.
+              description: >-
+                Calls fall back to other providers. Read the gateway's log for the cause, and tell
+                the provider.
               runbook: docs/operations/monitoring.md#provider-failing
   - name: TallystickGatewayInflatedCounts
     interval: 30s
@@ -523,7 +605,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, provider: x, model: m}
             exp_annotations:
-              summary: A provider reports more tokens than the hub counts.
+              summary: The provider x reports more tokens for m than the hub counts.
+              description: >-
+                Check that the route has the tokenizer that the provider uses. If so, run
+                `tallystick gateway pause-provider`.
               runbook: docs/operations/monitoring.md#inflated-counts
   - name: TallystickGatewayImpossibleCounts
     interval: 30s
@@ -539,7 +624,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
             exp_annotations:
-              summary: A provider reports more tokens than its calls can have had.
+              summary: The provider x reports more tokens than its calls can have had.
+              description: >-
+                Check that the route has the tokenizer that the provider uses. If so, run
+                `tallystick gateway pause-provider`.
               runbook: docs/operations/monitoring.md#inflated-counts
   - name: TallystickGatewayUnacceptedPrices
     interval: 30s
@@ -555,7 +643,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
             exp_annotations:
-              summary: A provider's new prices get no calls until the hub accepts them.
+              summary: The new prices of the provider x get no calls until the hub accepts them.
+              description: >-
+                Review them with `tallystick gateway accept-provider NAME --dry-run`, and accept
+                them without `--dry-run`.
               runbook: docs/operations/monitoring.md#unaccepted-prices
   - name: TallystickGatewayArrears
     interval: 30s
@@ -573,7 +664,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
             exp_annotations:
-              summary: A hub cannot collect a provider's commission.
+              summary: A hub cannot collect the commission of the provider x.
+              description: >-
+                Run `tallystick gateway providers` for the amounts. Ask the provider to add funds,
+                or to run `tallystick gateway renew`.
               runbook: docs/operations/monitoring.md#commission-in-arrears
   - name: TallystickGatewayProviderSuspended
     interval: 30s
@@ -591,7 +685,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-gateway, provider: x}
             exp_annotations:
-              summary: A hub has stopped routing to a provider because of its arrears.
+              summary: A hub has stopped routing to the provider x because of its arrears.
+              description: >-
+                Run `tallystick gateway providers` for the amounts. Ask the provider to add funds,
+                or to run `tallystick gateway renew`.
               runbook: docs/operations/monitoring.md#commission-in-arrears
   - name: TallystickGatewayRenewalDue
     interval: 1m
@@ -607,7 +704,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-gateway, kind: mandate}
             exp_annotations:
-              summary: Something that a gateway depends on expires or runs out soon.
+              summary: Something that a gateway depends on (mandate) expires or runs out soon.
+              description: >-
+                Run `tallystick gateway status`, which names what is due and the command that renews
+                it.
               runbook: docs/operations/monitoring.md#renewal-due
   - name: TallystickGatewayRenewalUrgent
     interval: 1m
@@ -625,11 +725,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-gateway, kind: commission}
             exp_annotations:
-              summary: A gateway is about to stop selling or crediting top-ups.
+              summary: A gateway is about to stop selling or crediting top-ups (commission).
+              description: >-
+                Run `tallystick gateway status`, which names what is due and the command that renews
+                it.
               runbook: docs/operations/monitoring.md#renewal-due
           - exp_labels: {severity: critical, job: tallystick-gateway, kind: float}
             exp_annotations:
-              summary: A gateway is about to stop selling or crediting top-ups.
+              summary: A gateway is about to stop selling or crediting top-ups (float).
+              description: >-
+                Run `tallystick gateway status`, which names what is due and the command that renews
+                it.
               runbook: docs/operations/monitoring.md#renewal-due
   - name: TallystickGatewayCheckFailing
     interval: 1m
@@ -644,6 +750,8 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-gateway}
             exp_annotations:
               summary: A gateway cannot check its expiries or top-ups.
+              description: >-
+                Run `tallystick gateway status`, which gives the cause and the cure.
               runbook: docs/operations/monitoring.md#renewal-due
   - name: TallystickGatewayTopUpPending
     interval: 1m
@@ -658,6 +766,8 @@ tests:
           - exp_labels: {severity: critical, job: tallystick-gateway}
             exp_annotations:
               summary: A customer has paid, and is still waiting for the credit.
+              description: >-
+                Run `tallystick gateway status`, which gives the cause and the cure.
               runbook: docs/operations/monitoring.md#top-ups-stuck
   - name: TallystickGatewayTopUpFailed
     interval: 1m
@@ -672,6 +782,8 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-gateway}
             exp_annotations:
               summary: A top-up has failed, or is held for review.
+              description: >-
+                Run `tallystick gateway status`, which gives the cause and the cure.
               runbook: docs/operations/monitoring.md#top-ups-stuck
   - name: TallystickGatewayProviderRemoved
     interval: 1m
@@ -686,6 +798,8 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-gateway}
             exp_annotations:
               summary: A hub has removed a provider that overcharged or revoked its key.
+              description: >-
+                Run `tallystick gateway status`, which names the provider and the reason.
               runbook: docs/operations/monitoring.md#provider-removed
   - name: TallystickGatewayLedgerRestored
     interval: 1m
@@ -700,6 +814,8 @@ tests:
           - exp_labels: {severity: warning, job: tallystick-gateway}
             exp_annotations:
               summary: The ledger was restored from a backup, so some calls may be unpaid.
+              description: >-
+                Run `tallystick gateway status`, which says how to find the lost calls.
               runbook: docs/operations/monitoring.md#ledger-restored
   - name: TallystickBridgeDown
     interval: 30s
@@ -715,7 +831,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-bridge, instance: a}
             exp_annotations:
-              summary: A relayer does not respond.
+              summary: Relayer a does not respond.
+              description: >-
+                Start it again before its open holds expire, or it loses the money that it has
+                already paid out.
               runbook: docs/operations/monitoring.md#relayer-down
   - name: TallystickBridgeRouteClosed
     interval: 30s
@@ -731,7 +850,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-bridge, instance: a, route: r}
             exp_annotations:
-              summary: A route makes no offers.
+              summary: The route r of relayer a makes no offers.
+              description: >-
+                Run `tallystick bridge status` for the reason. Usually the relayer's account needs
+                funds or a higher limit.
               runbook: docs/operations/monitoring.md#route-closed
   - name: TallystickBridgeFundsLow
     interval: 30s
@@ -747,7 +869,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-bridge, instance: a, route: r}
             exp_annotations:
-              summary: A route can cover fewer than three payments of its maximum size.
+              summary: The route r of relayer a can cover fewer than three payments of its maximum size.
+              description: >-
+                Run `tallystick bridge status` for the reason. Usually the relayer's account needs
+                funds or a higher limit.
               runbook: docs/operations/monitoring.md#route-closed
   - name: TallystickBridgePaymentStuck
     interval: 30s
@@ -763,7 +888,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-bridge, instance: a, route: r}
             exp_annotations:
-              summary: A cross-ledger payment has been open for more than a minute.
+              summary: A payment on the route r of relayer a has been open for more than a minute.
+              description: >-
+                The relayer's log has the hold and the cause.
               runbook: docs/operations/monitoring.md#payment-stuck
   - name: TallystickBridgeAlarm
     interval: 30s
@@ -779,5 +906,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tallystick-bridge, instance: a, kind: expired}
             exp_annotations:
-              summary: A relayer has raised an alarm, and may have lost money.
+              summary: Relayer a has raised the alarm expired, and may have lost money.
+              description: >-
+                The relayer's log has the hold and the cause.
               runbook: docs/operations/monitoring.md#relayer-alarm

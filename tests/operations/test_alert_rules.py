@@ -25,6 +25,7 @@ def test_each_alert_has_a_runbook_a_test_and_documented_metrics(repository_root:
     headings = {each.lower().replace(" ", "-") for each in re.findall(r"### (.+)", page)}
     assert len(links) == len(alerts) > 0
     assert set(links) <= headings
+    assert rules.count("description: >-") == len(alerts)
     metrics = (repository_root / "docs/reference/metrics.md").read_text()
     assert set(re.findall(r"tallystick_\w+", rules)) <= set(re.findall(r"`(\w+)`", metrics))
 
@@ -55,3 +56,10 @@ def test_alerts_fire_when_they_should(repository_root: Path) -> None:
     command = ["promtool", "test", "rules", "deploy/prometheus/alerts_test.yml"]
     done = subprocess.run(command, cwd=repository_root, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_an_alert_about_one_instance_names_it(repository_root: Path) -> None:
+    tests = (repository_root / "deploy/prometheus/alerts_test.yml").read_text()
+    summaries = re.findall(r"exp_labels: .*instance: a\b.*\n.*\n +summary: (.*)", tests)
+    assert len(summaries) > 20
+    assert all(re.search("(?i)(node|gateway|relayer) a\\b", each) for each in summaries)
