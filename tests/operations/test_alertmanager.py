@@ -20,6 +20,7 @@ from tallystick_cluster.layout import free_addresses
 
 pytestmark = [pytest.mark.operations, pytest.mark.cluster, pytest.mark.extended]
 DEPLOY = Path(__file__).parents[2] / "deploy/prometheus"
+ALONE = "--storage.path=notifications", "--cluster.listen-address="
 
 
 @contextmanager
@@ -65,13 +66,12 @@ def test_a_notification_names_the_node_and_a_cure_that_ends_it(tmp_path):
         nodes.ready()
         targets = [each.metrics for each in nodes.layout.nodes]
         write_settings(tmp_path, targets, manager, receiver)
-        for command in (
-            f"prometheus-alertmanager --config.file=alertmanager.yml --storage.path=notifications "
-            f"--web.listen-address={manager} --cluster.listen-address=",
-            f"prometheus --config.file=prometheus.yml --storage.tsdb.path=series "
-            f"--web.listen-address={prometheus}",
+        for program, settings, address, *options in (
+            ("prometheus-alertmanager", "alertmanager.yml", manager, *ALONE),
+            ("prometheus", "prometheus.yml", prometheus, "--storage.tsdb.path=series"),
         ):
-            process = subprocess.Popen([*command.split(), "--log.level=warn"], cwd=tmp_path)
+            options += [f"--config.file={settings}", f"--web.listen-address={address}"]
+            process = subprocess.Popen([program, *options, "--log.level=warn"], cwd=tmp_path)
             stack.callback(stack.enter_context(process).kill)
 
         def notified(status):
