@@ -110,7 +110,6 @@ class _Restore:
                 advice="Check the location and the folder. If the copies are lost, so are the "
                 "API keys and the settings, but `tallystick restore` gets the balances back.",
             )
-        require_conditional_writes(self._backup.storage)
         self._header, self._files = copy.header, copy.decrypt(self._operator)
         self._database = self._files.pop(contents.DATABASE)
         _require_known_schema(self._database)
@@ -127,7 +126,7 @@ class _Restore:
         has_node_data = any(shop.directory.glob(f"node-*/{INCARNATION_FILE}"))
         self._lacks_calls = self._earlier is not None and self._earlier.calls_ns is not None
         if not (self._has_majority_elsewhere or has_node_data):
-            self._require_archive()
+            self._require_restorable_ledger()
         self._replacements = self._choose_files()
 
     def _choose_files(self) -> dict[str, bytes]:
@@ -196,12 +195,15 @@ class _Restore:
             self._members = members
         self._membership = History.kept(self._members).newest
 
-    def _require_archive(self) -> None:
+    def _require_restorable_ledger(self, *, has_log_to_append: bool = False) -> None:
+        """Raises unless the backup has the ledger, and can take what its restore will write."""
         if self._fatal_damage:
             raise CommandFailed(
                 "Damage to the backup has lost the whole ledger, and no majority of its nodes was "
                 f"found. {self._fatal_damage}"
             )
+        if has_log_to_append or self._earlier_plan() is None:
+            require_conditional_writes(self._backup.storage)
 
     def _find_nodes(self) -> tuple[set[int], set[int]]:
         """Returns the Raft IDs of the shop's own nodes, and those of the others that run."""
@@ -471,12 +473,13 @@ class _Restore:
             )
 
     def _restore_ledger(self) -> None:
-        self._require_archive()
+        shop = self._shop
+        local = [*map(shop.layout.node_directory, sorted(self._local))]
+        self._require_restorable_ledger(has_log_to_append=any(map(self._is_current, local)))
         self._lacks_calls = True
         self._mark(self._header.fingerprint)
-        shop = self._shop
         options = Options(profile=shop.directory, key=shop.operator_key_file.absolute())
-        for directory in map(shop.layout.node_directory, sorted(self._local)):
+        for directory in local:
             if self._is_current(directory):
                 try:
                     back_up_ledger(options, self._location, node=directory)

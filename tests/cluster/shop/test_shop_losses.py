@@ -145,6 +145,30 @@ def test_a_copy_in_a_bucket_without_conditional_writes_must_be_downloaded(world,
     assert world.start(line, world.sell)[0] == 0
 
 
+def test_a_shop_with_intact_nodes_needs_no_conditional_writes(world, monkeypatch):
+    world.damage("gateway/gateway.db", "deleted")
+    serve_copy(world.location, "ignores", monkeypatch)
+    # Another process would not get the fake bucket.
+    monkeypatch.setattr(backup.BackupProcess, "ensure_running", lambda _: None)
+    balances = []
+    code, said = world.start(
+        "shop --restore s3://copy --yes", lambda _: balances.append(world.available("bob"))
+    )
+    assert (code, balances) == (0, [7]), said
+
+
+def test_a_log_stays_in_place_if_the_bucket_cannot_take_the_decision(world, monkeypatch):
+    world.damage("node-1/db", "older")
+    serve_copy(world.location, "ignores", monkeypatch)
+    with monkeypatch.context() as patch:
+        patch.setattr(command, "run", Mock())
+        code, said = world.start("shop --restore s3://copy --yes", world.sell)
+    assert code
+    assert "Download the backup to a directory" in " ".join(said.split())
+    assert (world.host.shop / "node-1/db").exists()
+    assert world.start(f"shop --restore {world.location} --yes", world.sell)[0] == 0
+
+
 def test_an_older_log_does_not_sell(world):
     world.damage("node-1/db", "older")
     assert "older than its backup" in world.start("shop", world.sell)[1]
