@@ -599,8 +599,10 @@ MAX_TRAIL_BYTES: Final = 256 * _MIB
 TRAIL_SHARE_DROPPED: Final = 16
 # Minimum interval between syncs, which delay the Raft log's. A crash loses this much.
 TRAIL_INTERVAL_S: Final = 1.0
-# What a usual write adds to the file, a page. Larger writes fit into the margin's last quarter.
-TRAIL_WRITE_BYTES: Final = 4 * _KIB
+# SQLite copies its write-ahead log into the file once it has this size. A nearly full disk keeps
+# that much free, but at most 1/TRAIL_MARGIN_SHARE of its margin.
+TRAIL_WAL_BYTES: Final = 4 * _MIB
+TRAIL_MARGIN_SHARE: Final = 64
 # Entries waiting to be written. Above this, calls with AUDIT keys must use another node.
 MAX_UNWRITTEN_READS: Final = 10_000
 # Limits per audit log entry: ids, and characters of the request's description.

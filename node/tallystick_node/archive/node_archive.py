@@ -167,7 +167,7 @@ class NodeArchive:
     @property
     def _not_deleting(self) -> str:
         disk = self._store.disk_space
-        return self._reason.text(disk.fill, step_fits=disk.has_room_for_audit_log())
+        return self._reason.text(disk.fill, step_fits=disk.step_fits)
 
     def connect(self, replica: Replica, reads: Reads, prefetcher: Prefetcher) -> None:
         """Attaches the running node's components. Call it after `open` and before `run`.

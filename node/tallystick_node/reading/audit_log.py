@@ -46,15 +46,17 @@ class AuditLog:
     """
 
     def __init__(
-        self, path: Path, has_room: Callable[[], bool], environment: Environment = THIS_MACHINE
+        self, path: Path, has_room: Callable[[int], bool], environment: Environment = THIS_MACHINE
     ) -> None:
         """Opens or creates the file at `path` in the background.
 
-        `has_room` returns whether the disk had room for more entries at the last check.
+        `has_room` returns whether the disk has room for entries of a size in bytes.
         """
         self._path = path
         self._has_room = has_room
         self._unwritten: list[AuditRead] = []
+        # Totals of `max_disk_bytes`. The event loop adds to the first, and the worker to the other.
+        self._queued_bytes = self._written_bytes = 0
         self._is_due = False  # whether a write is scheduled
         self._file: AuditLogFile | None = None
         self._trouble = ""  # the reason that writes are failing, if any
@@ -68,8 +70,8 @@ class AuditLog:
         Raises:
             AuditLogError: The audit log is not writable, so the response must not be sent.
         """
-        trouble = self._trouble
-        if not trouble and not self._has_room():
+        trouble, queued_bytes = self._trouble, self._queued_bytes + read.max_disk_bytes
+        if not trouble and not self._has_room(queued_bytes - self._written_bytes):
             trouble = "its disk is full"
         elif not trouble and len(self._unwritten) >= MAX_UNWRITTEN_READS:
             trouble = "too many entries are waiting to be written"
@@ -78,6 +80,7 @@ class AuditLog:
                 "this node cannot write its audit log, so it rejects reads with AUDIT keys: "
                 f"{trouble}; try another node"
             )
+        self._queued_bytes = queued_bytes
         self._unwritten.append(read)
         self._write_soon()
 
@@ -138,6 +141,7 @@ class AuditLog:
             self._worker.post_callback(self._write_soon)
             return
         del self._unwritten[: len(reads)]
+        self._written_bytes += sum(each.max_disk_bytes for each in reads)
         if self._trouble:
             _log.warning("the audit log is writable again: serving reads with AUDIT keys")
         self._trouble = ""

@@ -35,6 +35,7 @@ WHERE number > :above AND number < :below AND at_ns >= :since_ns AND at_ns < :un
 ORDER BY number {order} LIMIT :limit
 """
 _MAX_INTEGER: Final = 2**63 - 1
+_FIXED_ROW_BYTES: Final = 128
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,11 @@ class AuditRead:
     concerns_more: bool
     answered: bool
     number: int = 0
+
+    @property
+    def max_disk_bytes(self) -> int:
+        """A page can be half empty, and is stored in the write-ahead log and in the file."""
+        return 4 * (_FIXED_ROW_BYTES + len(self.asked) + len(self.concerned))
 
 
 @dataclass(frozen=True, slots=True)

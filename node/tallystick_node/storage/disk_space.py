@@ -31,7 +31,8 @@ from tallystick_node.limits import (
     MARGIN_SHARE,
     MAX_MARGIN_BYTES,
     RESERVE_STEP_BYTES,
-    TRAIL_WRITE_BYTES,
+    TRAIL_MARGIN_SHARE,
+    TRAIL_WAL_BYTES,
 )
 from tallystick_node.portability import preallocate
 
@@ -99,12 +100,18 @@ class DiskSpace:
         """
         return free_bytes(self._name) - size_bytes >= self.margin_bytes // _OUT_SHARE
 
-    def has_room_for_audit_log(self) -> bool:
-        """Returns whether a step of deletion still fits after the audit log's next write, as of the
-        last `measure`.
-        """
-        needed_bytes = self._step_file_bytes + TRAIL_WRITE_BYTES
-        return self.free_bytes - needed_bytes >= self.margin_bytes // _OUT_SHARE
+    def has_room_for_audit_log(self, size_bytes: int) -> bool:
+        """Returns whether a step of deletion still fits once the audit log has grown this much."""
+        return self.has_room(self._kept_from_audit_log_bytes + size_bytes)
+
+    @property
+    def step_fits(self) -> bool:
+        """Whether a step of deletion fitted beside the audit log, as of the last `measure`."""
+        return self.free_bytes - self._kept_from_audit_log_bytes >= self.margin_bytes // _OUT_SHARE
+
+    @property
+    def _kept_from_audit_log_bytes(self) -> int:
+        return self._step_file_bytes + min(TRAIL_WAL_BYTES, self.margin_bytes // TRAIL_MARGIN_SHARE)
 
     def grow_reserve(self) -> None:
         """Grows the reserve file to cover the unflushed data, if there is room."""

@@ -63,7 +63,7 @@ class Disk:
 
     has_room = True
 
-    def __call__(self) -> bool:
+    def __call__(self, _size_bytes: int) -> bool:
         return self.has_room
 
 

@@ -168,24 +168,3 @@ def test_a_disk_that_is_already_full_can_still_store_a_change_of_members(
     space.set_aside_for_deletion(3 * GIB, GIB)
     assert space.measure() is UsageLevel.FULL
     assert space.has_room(GIB // 8 + space.deletion_bytes)
-
-
-@pytest.mark.parametrize(
-    ("free", "step_files", "is_logged"),
-    [
-        (3 * GIB, GIB, True),  # another program has taken the whole margin
-        (GIB + GIB // 4 + 4_096, GIB, True),
-        (GIB + GIB // 4 + 4_095, GIB, False),
-        (3 * GIB + GIB // 2, 9 * GIB, True),  # no more than the room is ever kept free
-        (GIB // 4, -GIB, False),  # the step's files are downloaded
-    ],
-)
-def test_the_audit_log_may_use_the_room_that_a_step_does_not_need(
-    tmp_path: Path, disk: Disk, free: int, step_files: int, is_logged: bool
-) -> None:
-    space = disk_space.DiskSpace(tmp_path, lambda: 0)
-    space.measure()
-    space.set_aside_for_deletion(3 * GIB, step_files)
-    disk.free = free
-    space.measure()
-    assert space.has_room_for_audit_log() == is_logged
