@@ -5,8 +5,9 @@ never returns, or for a new key for the archive's writer. Such a *cure* is there
 is written into the margin (storage/disk_space.py).
 
 Each operator has an allowance, so that one stolen key cannot use up the margin before the other
-operators have revoked it. A node counts what it has admitted as leader, until it applies a block
-while the disks have room, or restarts.
+operators have revoked it. That needs a quorum above one, or the key could add operators. A node
+counts what it has admitted as leader, until it applies a block while the disks have room, or
+restarts.
 """
 
 from collections import Counter
@@ -63,15 +64,26 @@ class FullDiskAdmission:
     find_operator: Callable[[bytes], bytes | None] = lambda _: None
     margin_bytes: Callable[[], int] = lambda: 0
     _used_bytes: Counter[bytes] = field(default_factory=Counter, init=False)
+    _reported: set[bytes] = field(default_factory=set, init=False)
 
-    def refuses(self, message: bytes) -> bool:
-        """Returns whether full disks keep a client's message out of the log."""
+    def refuses(self, message: bytes, *, is_verified: bool = False) -> bool:
+        """Returns whether full disks keep a client's message out of the log.
+
+        It logs the first refusal of each operator's cure, if that `is_verified` as new and signed.
+        """
         if not self.is_full():
             return False
         operator = self._operator_of_cure(message)
         if operator is None:
             return True
-        return self._used_bytes[operator] + len(message) > allowance_bytes(self.margin_bytes())
+        if self._used_bytes[operator] + len(message) <= allowance_bytes(self.margin_bytes()):
+            return False
+        if is_verified and operator not in self._reported:
+            self._reported.add(operator)
+            _log.warning(
+                "an operator has used up its allowance on the full disk", operator=operator.hex()
+            )
+        return True
 
     def charge(self, message: bytes) -> None:
         """Counts a message that will be ordered.
@@ -80,15 +92,11 @@ class FullDiskAdmission:
         """
         if self.is_full() and (operator := self._operator_of_cure(message)):
             self._used_bytes[operator] += len(message)
-            if self.refuses(message):
-                _log.warning(
-                    "an operator has used up its allowance on the full disk",
-                    operator=operator.hex(),
-                )
 
     def renew_if_not_full(self) -> None:
         if self._used_bytes and not self.is_full():
             self._used_bytes.clear()
+            self._reported.clear()
 
     def _operator_of_cure(self, message: bytes) -> bytes | None:
         return self.find_operator(message[_SIGNER]) if is_cure(message) else None

@@ -334,8 +334,9 @@ class Pipeline:
 
     def _is_ready(self, submission: Submission, admission: Admission, position: int) -> bool:
         """Returns whether a verified message should go into a block. If not, responds to it."""
-        is_client = bool(submission.connection)
-        submission.storage_full = is_client and self.full_disk.refuses(submission.message)
+        submission.storage_full = bool(submission.connection) and self.full_disk.refuses(
+            submission.message, is_verified=admission.ok_count(position) > 0
+        )
         find_payer(submission, admission, position, self.write_quota)
         ordered = admission.ok_count(position)
         if submission.connection:

@@ -1,6 +1,7 @@
 """What a leader still orders on a full disk, and how much of it."""
 
 import pytest
+from structlog.testing import capture_logs
 from tests.node.writing.scripted_leader import Rig, codes, rig  # noqa: F401 - a fixture
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
@@ -69,11 +70,32 @@ def test_the_allowance_grows_with_the_margin():
     assert [*map(allowance_bytes, (0, 64 << 20, 1 << 30))] == [8 << 10, 256 << 10, 1 << 20]
 
 
+def revocations(rig, count):  # noqa: F811
+    record = Key(KeyOperation.REVOKE, STRANGER.public_key, bytes([1]) * 16).encode(b"")
+    world = rig.world
+    return sign_envelope(world.genesis.ledger_id, world.operator, fresh_id(), record * count)
+
+
+async def test_the_node_logs_once_that_it_refuses_an_operator(rig: Rig) -> None:  # noqa: F811
+    """`StorageFull` advises notifying the node operators, who find the cure by this event."""
+    rig.storage_full = True
+    with capture_logs() as logs:
+        for count, records in enumerate((30, 1), 1):  # 4,480 of 8,192 bytes
+            response = rig.submit(revocations(rig, records))
+            await rig.proposed(count)
+            rig.commit(count)
+            await response
+        await rig.submit(revocations(rig, 30)[:-1] + b"\1", "forger")
+        assert (await rig.submit(rig.envelope())).storage_full
+        assert not logs
+        for _ in range(2):
+            assert (await rig.submit(revocations(rig, 30))).storage_full
+    assert [x["event"] for x in logs] == ["an operator has used up its allowance on the full disk"]
+
+
 async def test_only_ordered_envelopes_use_up_an_allowance(rig: Rig) -> None:  # noqa: F811
     def revocation():
-        record = Key(KeyOperation.REVOKE, STRANGER.public_key, bytes([1]) * 16).encode(b"")
-        world = rig.world
-        return sign_envelope(world.genesis.ledger_id, world.operator, fresh_id(), record * 30)
+        return revocations(rig, 30)
 
     async def order(message, count, connection="c1"):
         response = rig.submit(message, connection)
