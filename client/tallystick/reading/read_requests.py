@@ -530,9 +530,11 @@ class Reader:
             share_s = left_s / (len(others) - asked)
             try:
                 response = await send(address, timeout_s=share_s, max_s=left_s)
-            except (AccessDenied, ArchiveUnavailable, ProtocolError) as error:
+            except (AccessDenied, ProtocolError) as error:
                 if not _is_clock_refusal(error):
                     raise
+            except ArchiveUnavailable as error:
+                refusal = error  # says more than the clock, but another node may have that log
             except ConnectionFailed:
                 pass
             else:

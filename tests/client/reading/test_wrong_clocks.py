@@ -1,10 +1,12 @@
 """A read that a node refuses for its clock is tried once on each other node."""
 
+from contextlib import nullcontext
+
 import grpc
 import pytest
-from tests.client.memory_network import in_memory
+from tests.client.memory_network import in_memory, rpc_error
 
-from tallystick import AccessDenied, SigningKey
+from tallystick import AccessDenied, ArchiveUnavailable, SigningKey
 from tallystick.transport.nodes import GET_ACCOUNTS
 from tallystick_proto.v1 import ledger_pb2
 
@@ -44,6 +46,20 @@ async def test_a_failing_node_does_not_hide_the_next(network, market, asked):
     set_clocks(market, 2, 0, 0)
     network.script(GET_ACCOUNTS, None, grpc.StatusCode.UNAVAILABLE)
     assert await market.client.accounts.balance(market.payer_account) == 1_000_000
+    assert asked == [0, 1, 2]
+
+
+@pytest.mark.parametrize("last_minutes", [0, 2])
+async def test_a_node_without_its_archive_does_not_hide_the_next(
+    network, market, asked, last_minutes
+):
+    def fail(_request):
+        raise rpc_error(grpc.StatusCode.UNAVAILABLE, "it is in the archive, which is unavailable")
+
+    set_clocks(market, 2, 0, last_minutes)
+    network.script(GET_ACCOUNTS, None, fail)
+    with pytest.raises(ArchiveUnavailable) if last_minutes else nullcontext():
+        assert await market.client.accounts.balance(market.payer_account) == 1_000_000
     assert asked == [0, 1, 2]
 
 
