@@ -2,10 +2,12 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from tallystick_node.archive import deletion_blockers as blockers
+from tallystick_node.archive import deletion_room, node_archive
 from tallystick_node.archive.deletion_decision import (
     Progress,
     Reason,
@@ -206,3 +208,54 @@ def test_the_copies_show_how_well_the_log_compresses():
     uncompressed = 1_000 * 128 + 20_000
     shares = [stored_share(kept, 20_000, x) for x in (uncompressed // 4, 2 * uncompressed, 0)]
     assert shares == [0.25, 1, 1]
+
+
+@pytest.fixture
+def archive(tmp_path):
+    """A node with nine verified epochs of 100 records in 50 envelopes, which is 25,600 bytes."""
+    clock = Mock(clock_ns=lambda: NOW_NS, monotonic_s=lambda: 0.0)
+    made = node_archive.NodeArchive(
+        Mock(directory=tmp_path), Mock(keep_days=100), Mock(), Mock(), clock
+    )
+    made._store = Mock(base=None, snapshot_bytes=0, tree_leaf_count=lambda: 450)
+    made._store.sequence_of_time.return_value = 901
+    made._reads = SimpleNamespace(log_time_ns=NOW_NS, next_sequence=901)
+    summaries = [Summary(1 + 100 * x, x * HOUR_NS, 50 * x) for x in range(1, 10)]
+    made.signer = Mock(summaries=summaries, snapshot_bytes=0, end_of_epoch_after=lambda _: None)
+    made._signers, made._copy_for_move = lambda: {1, 2, 3}, Mock()
+    return made
+
+
+@pytest.mark.parametrize(
+    ("applied", "signed", "lag_ns", "last_usable"),
+    [
+        (THREE, 7, HOUR_NS, 7),
+        (THREE, 12, 0, 9),
+        (THREE, 7, HOUR_NS + 1, None),
+        (WITH_LEARNER, 7, 0, None),
+    ],
+)
+def test_a_step_is_planned_only_if_nothing_blocks_it(
+    archive, monkeypatch, applied, signed, lag_ns, last_usable
+):
+    monkeypatch.setattr(node_archive.BaseMove, "plan", plan := Mock())
+    archive._read_manifest = lambda: (12, NOW_NS - lag_ns)
+    found = note({1, 2, 3}, THREE)
+    found.signed.number, found.members = signed, None
+    step = archive._prepare_move(found, applied)
+    if last_usable is None:
+        assert isinstance(step, Reason)
+        archive._copy_for_move.assert_not_called()
+    else:
+        assert step is plan.return_value
+        assert plan.call_args.kwargs == {"signed": last_usable, "keep_days": 100, "now_ns": NOW_NS}
+
+
+def test_the_nodes_own_copies_give_the_size_of_a_steps_files(archive, monkeypatch):
+    """The copies of epochs 4 and 5 have a quarter of their log's size."""
+    monkeypatch.setattr(deletion_room, "largest_step_bytes", lambda *_: 40_000)
+    base = archive._store.base = SimpleNamespace(first_local=4, number=5)
+    archive._copies = SimpleNamespace(log=SimpleNamespace(base=base), size_bytes=12_800)
+    archive._files = SimpleNamespace(size_bytes={6: 3_000}.get)  # the next step's downloads
+    archive._set_room_aside()
+    archive._store.disk_space.set_aside_for_deletion.assert_called_once_with(47_000, 7_000)
