@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import combinations
 from typing import Final
 
 from tallystick.client import Client
@@ -276,6 +277,7 @@ class ClusterHealth:
             yield error.details + ("" if raft_id in self._members else removed)
         if not self.has_quorum:
             yield f"The ledger has no quorum: it needs {self.majority} voters to accept payments."
+        yield from self._divergence_problems()
         for raft_id in sorted(self._members):
             yield from self._node_problems(raft_id)
         if self._members - self._probes.keys():  # otherwise they are addresses of former members
@@ -288,6 +290,18 @@ class ClusterHealth:
                 yield "No backup has been reported. Run `tallystick backup`."
             elif self.backup_age_s > max_backup_age_s:
                 yield f"The last backup is {format_age(self.backup_age_s * 10**9)} old."
+
+    def _divergence_problems(self) -> Iterator[str]:
+        """Compares the nodes that are at the same block, which under load few are."""
+        statuses = [each.status for _, each in sorted(self._probes.items()) if each.status]
+        for first, second in combinations(statuses, 2):
+            is_comparable = first.tree_size == second.tree_size
+            if is_comparable and first.tree_root != second.tree_root:
+                yield (
+                    f"Nodes {first.raft_id} and {second.raft_id} have different logs: their roots "
+                    f"differ at tree size {first.tree_size:,}. Keep their directories, and see "
+                    "docs/operations/monitoring.md#check-that-nodes-agree."
+                )
 
     def _placement_problems(self) -> Iterator[str]:
         for (first, second), round_trip_ms in self.round_trips_ms.items():

@@ -110,6 +110,23 @@ def test_a_current_node_without_a_health_response_fails_the_check(
     assert "could not be checked" in ran.json["problems"][0]
 
 
+@pytest.mark.parametrize(
+    ("trees", "pairs"),
+    [
+        (((7, b"a"), (7, b"a"), (8, b"b")), []),
+        (((7, b"a"), (7, b"a"), (7, b"b")), ["1 and 3", "2 and 3"]),
+        (((8, b"c"), (7, b"a"), (7, b"b")), ["2 and 3"]),
+    ],
+)
+def test_different_roots_are_a_problem_only_at_the_same_tree_size(trees, pairs) -> None:
+    probes = [
+        replace(probe, status=replace(probe.status, tree_size=size, tree_root=root))
+        for probe, (size, root) in zip(map(node, (1, 2, 3)), trees, strict=True)
+    ]
+    found = [each.partition(":")[0] for each in ClusterHealth(probes, None).problems(0)]
+    assert found == [f"Nodes {each} have different logs" for each in pairs]
+
+
 def placed(raft_id: int, **fields: object) -> Probe:
     probe = node(raft_id)
     return replace(probe, health=replace(probe.health, **fields))
