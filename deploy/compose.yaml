@@ -40,7 +40,8 @@ x-node: &node
       - CMD
       - python
       - -c
-      - import urllib.request as r; r.urlopen("http://127.0.0.1:7601/ready", timeout=5)
+      # Podman splits this argument at spaces.
+      - __import__("urllib.request").request.urlopen("http://127.0.0.1:7601/ready",timeout=5)
     start_period: 5m
   restart: unless-stopped
   stop_grace_period: 90s
@@ -76,6 +77,8 @@ services:
   gateway:
     <<: *tallystick
     command: [tallystick, gateway, run, --dir, /data, --workers, "${GATEWAY_WORKERS:-1}"]
+    # So the gateway stops first, and can still charge its running calls.
+    depends_on: [node-1, node-2, node-3]
     env_file: [{path: .env, required: false}] # for the model servers' API keys
     environment:
       <<: *database
@@ -89,7 +92,7 @@ services:
         - CMD
         - python
         - -c
-        - import urllib.request as r; r.urlopen("http://127.0.0.1:8080/ready/gateway", timeout=5)
+        - __import__("urllib.request").request.urlopen("http://127.0.0.1:8080/ready/gateway",None,5)
       start_period: 5m
     restart: unless-stopped
     # The gateway ends its calls after `stop_after_s`, which can be up to an hour.
