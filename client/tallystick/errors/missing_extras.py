@@ -6,6 +6,7 @@ reinstalled from the source that pip recorded (PEP 610).
 """
 
 import json
+import platform
 import re
 import shlex
 import sys
@@ -17,6 +18,7 @@ from tallystick.errors import ConfigurationError
 
 _NAME: Final = "tallystick"
 _WITH_CORE: Final = frozenset({"node", "cluster", "loadtests"})
+_SERVERS: Final = _WITH_CORE | {"gateway", "console", "bridge"}
 _REQUIREMENT: Final = re.compile(
     r"""(?P<package>[\w.-]+)(\[(?P<extra>[\w,-]+)\])?[^;]*
     ;\s*extra\s*==\s*["'](?P<wanted_by>[\w-]+)["']\s*""",
@@ -25,13 +27,18 @@ _REQUIREMENT: Final = re.compile(
 
 
 def not_installed(subject: str, error: ModuleNotFoundError, extra: str) -> ConfigurationError:
-    """Returns an error with the pip command that installs a missing extra.
+    """Returns an error with the pip command that installs a missing extra, if it can run here.
 
     Args:
         subject: The feature that cannot run, worded as the start of a sentence.
         error: The import error.
         extra: The extra in `pyproject.toml` that provides the feature.
     """
+    if extra in _SERVERS and platform.system() == "Windows":
+        return ConfigurationError(
+            f"{subject} needs Linux. Only the SDK and its commands work on Windows.",
+            advice="Run it on a Linux machine.",
+        )
     packages = _absent_packages(extra)
     install = _pip_command("install", *packages) if packages else ""
     if extra not in _WITH_CORE or _has_core():

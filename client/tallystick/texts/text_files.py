@@ -12,6 +12,7 @@ import secrets
 import shutil
 import stat
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,6 +27,7 @@ from tallystick_ledger.errors import SavedTextError
 MAX_BYTES: Final = 16 << 20
 # The errors of file systems without hard links: exFAT, and some network and container mounts.
 _NO_LINKS: Final = frozenset({errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK})
+_REPLACE_PAUSES_S: Final = (0.05, 0.1, 0.25, 0.5, 1.0)
 _T = TypeVar("_T")
 
 
@@ -118,12 +120,22 @@ def atomic_replace(
                 new.chmod(mode)  # exact, regardless of the umask
             os.fsync(file.fileno())
         if replace:
-            new.replace(path)
+            _replace(new, path)
         else:
             _move_exclusive(new, path)
     finally:
         new.unlink(missing_ok=True)
     sync_directory(path.parent)
+
+
+def _replace(new: Path, path: Path) -> None:
+    """Renames `new` to `path`. Windows refuses that while any program has `path` open."""
+    for pause_s in _REPLACE_PAUSES_S if os.name == "nt" else ():
+        with suppress(PermissionError):
+            new.replace(path)
+            return
+        time.sleep(pause_s)
+    new.replace(path)
 
 
 def _is_special(path: Path) -> bool:

@@ -86,6 +86,13 @@ def test_wheel_without_core_advises_installing_from_source(
     assert advice().endswith("reinstall Tallystick from source.")
 
 
+@pytest.mark.usefixtures("copy")
+@pytest.mark.parametrize("extra", ["node", "cluster", "gateway", "console", "bridge", "s3"])
+def test_on_windows_only_the_sdks_extras_are_worth_installing(extra, monkeypatch) -> None:
+    monkeypatch.setattr("platform.system", lambda: "Windows")
+    assert (advice(extra) == "Run it on a Linux machine.") == (extra != "s3")
+
+
 @pytest.mark.thorough
 def test_node_commands_need_only_the_node_extra() -> None:
     """A machine that only runs a node has just `tallystick[node]` installed."""
