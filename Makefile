@@ -75,14 +75,17 @@ IDENTITY := .build/identity/provider.mjs
 OPERATIONS := .build/operations
 # Programs, stand-in base images and packages for `make test-containers`.
 CONTAINERS := .build/containers
+# Python for Windows and the SDK's dependencies, which `make test-operations` runs under Wine.
+WINDOWS := .build/windows
+WINE := .build/wine
 # ClickHouse's engine, with which these tests query an export.
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 EXTENDED_PROGRAMS := $(REAL)/node/vercel.mjs $(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp \
-	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl
+	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl $(REAL)/keycloak/.stamp
 REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/ollama/bin/ollama $(REAL)/chat.gguf $(REAL)/embed.gguf \
 	$(IDENTITY) $(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
-OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp
+OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp $(WINDOWS)/.stamp $(WINE)/.stamp
 
 .PHONY: help
 help:
@@ -258,9 +261,9 @@ test-faults: build
 # namespaces and small file systems.
 .PHONY: test-operations
 test-operations: build $(OPERATIONS_PROGRAMS)
-	@for program in ip nft bwrap caddy curl prometheus promtool systemd-analyze; do \
-		command -v $$program >/dev/null || { echo "These tests need $$program: apt-get install" \
-			"iproute2 nftables bubblewrap caddy curl prometheus systemd" >&2; exit 1; }; done
+	@for program in ip nft bwrap caddy curl prometheus promtool prometheus-alertmanager \
+		systemd-analyze; do command -v $$program >/dev/null || { \
+			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
 	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m operations tests/operations \
 		$(SUITE_FLAGS)
 
@@ -298,6 +301,30 @@ $(CONTAINERS)/kubernetes/bin/kubectl:
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubernetes" \
 		--override-channels --channel conda-forge \
 		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+
+# Debian 12's Wine lacks a library that extensions written in Rust need.
+$(WINE)/.stamp:
+	@command -v debootstrap >/dev/null || { \
+		echo "These tests need debootstrap. Run .ci/install-packages" >&2; exit 1; }
+	@echo "==> Wine from Debian 13"
+	@rm -rf --one-file-system $(@D)/debian && mkdir -p $(@D)
+	@unshare --mount debootstrap --variant=minbase --include=wine,wine64 \
+		trixie $(@D)/debian >$(@D)/debian.log || { tail $(@D)/debian.log >&2; exit 1; }
+	@touch $@
+
+# On Linux, micromamba puts pip into the folder where Python for Linux would look.
+$(WINDOWS)/.stamp: pyproject.toml constraints.txt | build
+	@echo "==> Python for Windows from conda-forge, and wheels for it"
+	@rm -rf $(@D)
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(@D)/python" --platform win-64 \
+		--override-channels --channel conda-forge python=3.11 pip
+	@cp -r $(@D)/python/lib/python3.11/site-packages $(@D)/python/Lib/ && rm -r $(@D)/python/lib
+	@$(BIN)/python -c 'import tomllib; settings = tomllib.load(open("pyproject.toml", "rb")); \
+		print(*settings["project"]["dependencies"], *settings["build-system"]["requires"], \
+		"colorama", sep="\n")' >$(@D)/requirements.txt
+	@$(BIN)/pip download --quiet --only-binary=:all: --platform win_amd64 --python-version 3.11 \
+		-c constraints.txt -r $(@D)/requirements.txt --dest $(@D)/wheels
+	@touch $@
 
 $(CHDB)/.stamp:
 	@echo "==> chdb"
@@ -364,6 +391,18 @@ $(REAL)/grpcurl/bin/grpcurl:
 	@echo "==> grpcurl from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/grpcurl" --override-channels \
 		--channel conda-forge grpcurl=1.9.3
+
+$(REAL)/keycloak/.stamp:
+	@command -v mvn >/dev/null || { \
+		echo "These tests need Maven. Run .ci/install-packages --all" >&2; exit 1; }
+	@echo "==> Keycloak from Maven Central, and Java from conda-forge"
+	@rm -rf $(@D) && mkdir -p $(@D)/server
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(@D)/java" --override-channels \
+		--channel conda-forge openjdk=25
+	@mvn --quiet --batch-mode dependency:copy -DoutputDirectory=$(@D) \
+		-Dartifact=org.keycloak:keycloak-quarkus-dist:26.7.3:tar.gz
+	@tar -xf $(@D)/*.tar.gz -C $(@D)/server --strip-components=1 && rm $(@D)/*.tar.gz
+	@touch $@
 
 # A separate environment: LangChain installs a pytest plugin, and packages that uvicorn would use.
 $(REAL)/venv/.stamp: tests/real/requirements.txt constraints.txt

@@ -46,7 +46,7 @@ jobs:
           init-shell: none
       - run: echo "$RUNNER_TEMP/bin" >> "$GITHUB_PATH"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
-      - run: .ci/install-packages
+      - run: .ci/install-packages --all
       # As root, because the parts `operations` and `containers` create network namespaces.
       - run: >-
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
