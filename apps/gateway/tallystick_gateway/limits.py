@@ -436,6 +436,8 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 # The memory for all servers' model lists, and the bytes and models that are read from one list.
 MODEL_LISTS_BYTES: Final = 64 << 20
 MAX_MODEL_LIST_BYTES: Final = 8 << 20
+# Ollama's `/api/ps`, which each call may request. A loaded model takes about 500 bytes.
+MAX_LOADED_MODELS_BYTES: Final = 32 << 10
 MAX_LISTED_MODELS: Final = 2_000
 MAX_MODEL_LIST_PAGES: Final = 20  # a server could announce further pages forever
 MAX_PRICE_OVERRIDES: Final = 16  # of one listed model; vendors have up to four

@@ -250,7 +250,9 @@ class Upstreams:
             with closing(UpstreamBody(response, share)) as source:
                 if response.status != 200 or response.content_type != "application/json":
                     return response.status, {}
-                return 200, source.parse(await source.read_all(limit=limits.MAX_EVENT_BYTES))
+                return 200, source.parse(
+                    await source.read_all(limit=limits.MAX_LOADED_MODELS_BYTES)
+                )
 
         try:
             return await share.run(read())

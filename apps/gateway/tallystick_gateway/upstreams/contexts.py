@@ -24,8 +24,11 @@ ReadLoaded = Callable[[Route], Awaitable[tuple[int | None, Json]]]
 
 @dataclass(slots=True)
 class _Report:
-    """What a server last said about one model. `length` is 0 until the model was seen loaded."""
+    """What a server last said about one model. `has_answered` is about the latest request, and
+    `length` is 0 until the model was seen loaded.
+    """
 
+    has_answered: bool = False
     is_ollama: bool = False
     length: int = 0
     expires_at: float = -inf
@@ -62,14 +65,16 @@ class Contexts:
         """Asks a request's server again if that is due, and sets `request.is_for_ollama`.
 
         It waits for the answer the first time, and while Ollama's context is unknown or
-        `needs_latest`. Otherwise the answer serves later calls.
+        `needs_latest`. A call to the Messages API, where Ollama guesses the prompt, also waits
+        after failures. Otherwise the answer serves later calls.
         """
         report = self._reports.setdefault(_key(request), _Report())
         if report.reading is None and asyncio.get_running_loop().time() >= report.expires_at:
             report.reading = asyncio.create_task(self._read(request.route, _key(request)))
         is_first = report.expires_at == -inf
-        is_needed = is_first or (report.is_ollama and (needs_latest or not report.length))
-        if report.reading and is_needed:
+        may_guess = request.api.path == "messages" and not report.has_answered
+        lacks_length = report.is_ollama and (needs_latest or not report.length)
+        if report.reading and (is_first or may_guess or lacks_length):
             await asyncio.wait([report.reading])  # which a cancelled call leaves running
         request.is_for_ollama = report.is_ollama
 
@@ -84,6 +89,7 @@ class Contexts:
             report.reading = None
         if status is None:  # so the first call after the server's start asks again
             return
+        report.has_answered = 0 < status < 500
         if status in {200, 404}:  # a failure changes nothing
             # llama.cpp's lists have `models` too, but beside `data`.
             report.is_ollama = type(body.get("models")) is list and "data" not in body
@@ -92,8 +98,8 @@ class Contexts:
         if report.is_ollama and status == 200:
             life_s = limits.UPSTREAM_CHECK_CACHE_S if report.length else 0
         else:
-            has_answered = 0 < status < 500 and not report.is_ollama
-            life_s = limits.MODEL_FACTS_CACHE_S if has_answered else limits.CONTEXT_RETRY_S
+            is_another = report.has_answered and not report.is_ollama
+            life_s = limits.MODEL_FACTS_CACHE_S if is_another else limits.CONTEXT_RETRY_S
         report.expires_at = asyncio.get_running_loop().time() + life_s
 
 

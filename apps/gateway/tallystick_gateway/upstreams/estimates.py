@@ -120,9 +120,7 @@ class Estimator:
 
     def capped(self, tokens: int) -> int:
         """Returns an estimate of the request's prompts, with each lowered to the known context."""
-        request = self._request
-        reported = self._contexts.length(request) if self._contexts else None
-        context = min(request.route.context_length or tokens, reported or tokens)
+        request, context = self._request, self._context_within(tokens)
         if tokens <= context or request.api.path in _CONVERSATION_APIS:
             return min(tokens, context)
         texts, inputs = request.prompt.texts, request.prompt.messages
@@ -131,6 +129,23 @@ class Estimator:
         # Each input gets its share of the estimate, by size.
         shares = (-(-tokens * utf8_size(each) // request.prompt.text_bytes) for each in texts)
         return min(tokens, sum(min(each, context) for each in shares))
+
+    async def _capped_count(self, tokens: int) -> int:
+        """Like `capped`, for a tokenizer's count. Sizes do not show how a batch shares that count,
+        since a customer can add a large input with few tokens.
+        """
+        request, context = self._request, self._context_within(tokens)
+        texts, capped = request.prompt.texts, self.capped(tokens)
+        is_batch = request.api.path not in _CONVERSATION_APIS and len(texts) > 1
+        if capped == tokens or not is_batch or len(texts) != request.prompt.messages:
+            return capped
+        count = self._tokenizer.count_one if self._tokenizer else utf8_size  # an upper bound
+        return min(tokens, await asyncio.to_thread(sum, (min(count(x), context) for x in texts)))
+
+    def _context_within(self, tokens: int) -> int:
+        """Returns the lowest of `tokens` and the known contexts."""
+        reported = self._contexts.length(self._request) if self._contexts else None
+        return min(self._request.route.context_length or tokens, reported or tokens)
 
     async def _count_prompt(self, *, may_probe: bool) -> int | None:
         request, prompt = self._request, self._request.prompt
@@ -142,10 +157,17 @@ class Estimator:
         # Ollama reports no usage only for an answer that it has ended as a repetition.
         if (may_probe or request.is_for_ollama) and request.route.probe_usage:
             steps.insert(self._place_of_probe(len(steps)), self._prompt_by_probe)
-        for step in steps:
-            tokens = await step()
-            if tokens and tokens <= new_tracker(request).max_prompt_tokens:
-                return tokens if step == self._prompt_by_probe else self.capped(tokens)
+        while steps:
+            tokens = await (step := steps.pop(0))()
+            if not tokens or tokens > new_tracker(request).max_prompt_tokens:
+                continue
+            if step == self._prompt_by_probe:
+                return tokens
+            capped = await self._capped_count(tokens)
+            # A dense prompt can exceed the context although its size suggests that it fits.
+            if capped < tokens and self._prompt_by_probe in steps:
+                return await self._prompt_by_probe() or capped
+            return capped
         return None
 
     def _place_of_probe(self, step_count: int) -> int:
