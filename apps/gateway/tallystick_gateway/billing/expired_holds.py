@@ -9,12 +9,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Self
 
-from tallystick import AccountId, AsyncClient, HoldId, HoldStatus
+from tallystick import AccountId, AsyncClient, HoldId, HoldStatus, MandateId, Reserve
 from tallystick_gateway.billing.late_captures import find_reserve
 from tallystick_gateway.billing.payer import Payee
 from tallystick_ledger.ids import NS_PER_S
 
 _DEFAULT_GRACE_NS: Final = 3_600 * NS_PER_S  # for a client without the genesis
+_NO_MANDATE: Final = MandateId(bytes(16))
 _FIRST_RULES_WITH_GRACE: Final = 3  # for the gateway's overrun policy, CAP
 
 
@@ -31,6 +32,7 @@ class ExpiredHold:
         created_at_ns: It counts only in the periods of limits that include this time.
         until_ns: When it stops counting.
         amount: What was not charged, in minor units.
+        mandate: The mandate that counts it, or zeros.
     """
 
     hold: HoldId
@@ -41,6 +43,7 @@ class ExpiredHold:
     created_at_ns: int
     until_ns: int
     amount: int
+    mandate: MandateId = _NO_MANDATE
 
 
 class StillCounted(NamedTuple):
@@ -72,10 +75,11 @@ async def find_expired_hold(client: AsyncClient, hold: HoldId, payee: Payee) -> 
     creation = await find_reserve(client, payee, hold, row.created_at_ns, row.created_at_ns)
     if creation is None or creation.signer is None:
         return None
+    agreed = creation.record.terms if isinstance(creation.record, Reserve) else None
+    mandate = agreed.mandate if agreed else _NO_MANDATE
     grace_ns = client.genesis.hold_retention_ns if client.genesis else _DEFAULT_GRACE_NS
     # A limit is freed after the expiry. A mandate waits for the row's pruning, which counts from
     # the block that has ended the hold: after an outage of the ledger, that is much later.
-    is_mandated = creation.signer == payee.signer.public_key
-    until_ns = (row.ended_at_ns if is_mandated else row.expires_at_ns) + grace_ns
+    until_ns = (row.expires_at_ns if mandate == _NO_MANDATE else row.ended_at_ns) + grace_ns
     parties = row.payer_account, row.payee_account, creation.signer, terms.end_user
-    return ExpiredHold(hold, *parties, row.created_at_ns, until_ns, amount)
+    return ExpiredHold(hold, *parties, row.created_at_ns, until_ns, amount, mandate)

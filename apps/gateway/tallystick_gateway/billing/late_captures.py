@@ -189,6 +189,7 @@ async def _records(
             oldest_first=oldest_first,
             page_size=_PAGE_RECORDS if token else _FIRST_PAGE_RECORDS,
             page_token=token,
+            with_conts=wanted.kinds == _RESERVES.kinds,  # which have a hold's terms
             signer=payee.signer,
         )
         for each in page.records:

@@ -170,7 +170,7 @@ async def read_allowance(
         # A release of the running calls' holds frees the limit again, but at most its full amount:
         # a hold from before the limit's present period would give nothing back to it.
         later = min(limit.amount, rest + (held_by_key if is_of_key else held))
-        counted = _still_counted(limit, whose, expired, payer, payee, client.now_ns())
+        counted = _still_counted(limit, whose, expired, payer, client.now_ns())
         name = _name_of_limit(whose, limit.window)
         bounds.append(Ceiling(rest, later, name, is_of_key, Cure.LIMIT, counted))
     usable = usable_grants(grants, account, [payee.signer.principal])
@@ -178,21 +178,11 @@ async def read_allowance(
 
 
 def _still_counted(
-    limit: LimitRow,
-    whose: str,
-    expired: Sequence[ExpiredHold],
-    payer: Payer,
-    payee: Payee,
-    now_ns: int,
+    limit: LimitRow, whose: str, expired: Sequence[ExpiredHold], payer: Payer, now_ns: int
 ) -> StillCounted:
-    if limit.window is LimitWindow.HELD:  # which the expiry itself frees
+    if limit.window is LimitWindow.HELD:  # a limit for one payee, which the expiry itself frees
         return StillCounted()
-    counted = (
-        each
-        for each in expired
-        if whose != "key" or each.key == payer.spend_key
-        if whose != "payee" or each.payee == payee.account
-    )
+    counted = (each for each in expired if whose != "key" or each.key == payer.spend_key)
     return StillCounted.of(counted, limit.used_at(now_ns), limit.since_ns, limit.ends_at_ns)
 
 
@@ -207,8 +197,7 @@ async def _read_under_mandate(
     if mandate is None:
         return None
     rest = mandate.cap - mandate.used
-    # The provider's key signs a hold under a mandate.
-    own = (each for each in expired if each.key == payee.signer.public_key)
+    own = (each for each in expired if each.mandate == mandate.mandate)
     counted = StillCounted.of(own, mandate.used, mandate.created_at_ns, 0)
     cure, most = Cure.MANDATE, mandate.cap_each
     in_all = Ceiling(rest, rest + held, "The rest of the mandate", cure=cure, expired=counted)

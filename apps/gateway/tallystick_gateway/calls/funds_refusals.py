@@ -43,13 +43,18 @@ def shortage_error(
     if read is not None:
         source, rest = read.refused_by(error)
         sentences.append(f"{source} is {amounts.format(rest)}.")
-        short = read.short_of(call.smallest_amount) or read.short_of(call.amount)
-        cures = [each for each in Cure if any(bound.cure is each for bound in short)] or cures
+        short = read.short_of(call.smallest_amount)
+        to_raise = {each.cure for each in short or read.short_of(call.amount)}
+        cures = [each for each in Cure if each in to_raise] or cures
         if blocked := [each for each in short if each.expired.amount]:
-            cause = _blame_expired_holds(refusal, blocked, call, amounts)
             # The ledger's own cause, running calls or the end of the period, may be misleading.
-            is_whole_cause = all(x.fits_after_expiries(call.smallest_amount) for x in short)
-            sentences[: int(is_whole_cause or refusals.is_busy(error))] = [cause]
+            # But if holds are its cause, those that the expiries leave are other workers' calls.
+            causes = blocked if refusals.is_busy(error) else short
+            is_whole_cause = all(x.fits_after_expiries(call.smallest_amount) for x in causes)
+            until_ns = max(each.expired.until_ns for each in blocked)
+            sentences[: int(is_whole_cause)] = [_blame_expired(blocked, until_ns, call, amounts)]
+            if is_whole_cause and refusal.status == 429:
+                refusal.headers = retry_after_header((until_ns - call.pricing.now_ns()) / NS_PER_S)
     if call.request.api.generates:
         cure = " and ".join(each.value for each in cures).capitalize()
         sentences.append(_advice(call.request, None if read is None else fitting_cap, cure))
@@ -66,14 +71,11 @@ def _cure_of(error: TallystickError) -> Cure:
     return Cure.MANDATE if is_mandate else Cure.FUNDS
 
 
-def _blame_expired_holds(
-    refusal: ApiError, blocked: list[Ceiling], call: UnfundedCall, amounts: AmountFormat
+def _blame_expired(
+    blocked: list[Ceiling], until_ns: int, call: UnfundedCall, amounts: AmountFormat
 ) -> str:
-    """Returns the sentence with that cause and its end, and sets a 429's `Retry-After` to match."""
+    """Returns the sentences about the expired holds that these bounds still count."""
     amount = max(each.expired.amount for each in blocked)
-    until_ns = max(each.expired.until_ns for each in blocked)
-    if refusal.status == 429:
-        refusal.headers = retry_after_header((until_ns - call.pricing.now_ns()) / NS_PER_S)
     what = "mandate" if call.payer.signer is None else "spending limit"
     return (
         f"Holds that expired during an outage still count {amounts.format(amount)} against your "

@@ -61,6 +61,14 @@ class Step(Enum):
     REFUND = auto()
 
 
+class _Next(Enum):
+    """Whether an open claim can be waived or paid now."""
+
+    POSSIBLE = auto()
+    AWAITS_FUNDS = auto()
+    NONE = auto()
+
+
 @dataclass(frozen=True, slots=True)
 class Refusal:
     """Why the ledger has refused a step. `receipt` is the payment that a refund cites."""
@@ -223,11 +231,14 @@ class Claims:
         self, late: LateCapture, payee: Payee, claim: ClaimRow | None, funds: _Funds
     ) -> bool:
         """Takes the steps that are possible now, and returns whether this has settled a capture."""
-        self._unfunded.discard(late.hold)
         if claim and claim.is_open:
-            if not await self._has_next_step(late, claim, funds):
+            next_step = await self._next_step(late, claim, funds)
+            # This changes only after the reading of the funds, because a refused call may look.
+            if next_step is _Next.AWAITS_FUNDS:
+                self._unfunded.add(late.hold)
                 return False
-            if not await self._end_claim(late, payee, funds):
+            self._unfunded.discard(late.hold)
+            if next_step is _Next.NONE or not await self._end_claim(late, payee, funds):
                 return False
             claim = await self._read_claim(late, payee) if late.share else claim
         if not await self._refund(late, payee, claim, funds):
@@ -241,18 +252,15 @@ class Claims:
         (claim,) = await self._client.rows.get(ClaimRow, [late.hold], signer=payee.signer)
         return claim
 
-    async def _has_next_step(self, late: LateCapture, claim: ClaimRow, funds: _Funds) -> bool:
-        """Whether an open claim can be waived or paid now. It notes one that only lacks funds."""
+    async def _next_step(self, late: LateCapture, claim: ClaimRow, funds: _Funds) -> _Next:
         if claim.amount != late.owed:  # the provider has captured more
-            return False
+            return _Next.NONE
         if claim.rest <= late.share and not self._is_delayed(late, Step.WAIVE):
-            return True
+            return _Next.POSSIBLE
         owner, available = await funds.get()
         if owner is None or self._is_delayed(late, Step.PAY):
-            return False
-        if not (is_payable := _payment(late, claim, available) > 0):
-            self._unfunded.add(late.hold)
-        return is_payable
+            return _Next.NONE
+        return _Next.POSSIBLE if _payment(late, claim, available) else _Next.AWAITS_FUNDS
 
     async def _end_claim(self, late: LateCapture, payee: Payee, funds: _Funds) -> bool:
         """Waives or pays a capture's claim if possible, and returns whether the claim has ended.

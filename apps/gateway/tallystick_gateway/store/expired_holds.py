@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tallystick import AccountId, HoldId
+from tallystick import AccountId, HoldId, MandateId
 from tallystick_gateway.billing.expired_holds import ExpiredHold
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
@@ -17,6 +17,7 @@ def add(database: Database, expired: ExpiredHold) -> None:
     hold = expired.hold.hex()
     details = {"account": expired.payer.hex(), "payee": expired.payee.hex()}
     details |= {"signer": expired.key.hex(), "tag": expired.tag.hex()}
+    details["mandate"] = expired.mandate.hex()
     details |= {name: str(getattr(expired, name)) for name in _NUMBERS}
     audit_log.notify(database, _EXPIRED, hold, hold, **details)
 
@@ -29,11 +30,9 @@ def added(database: Database, after: int) -> tuple[list[ExpiredHold], int]:
 
 
 def _decode(entry: audit_log.Entry) -> ExpiredHold:
-    payer, payee, key, tag = (
-        bytes.fromhex(entry.details[name]) for name in ("account", "payee", "signer", "tag")
-    )
+    names = "account", "payee", "signer", "tag", "mandate"
+    payer, payee, key, tag, mandate = (bytes.fromhex(entry.details[name]) for name in names)
     created_at_ns, until_ns, amount = (int(entry.details[name]) for name in _NUMBERS)
     parties = AccountId(payer), AccountId(payee), key, tag
-    return ExpiredHold(
-        HoldId(bytes.fromhex(entry.subject)), *parties, created_at_ns, until_ns, amount
-    )
+    hold = HoldId(bytes.fromhex(entry.subject))
+    return ExpiredHold(hold, *parties, created_at_ns, until_ns, amount, MandateId(mandate))
