@@ -112,7 +112,7 @@ async def test_each_bound_counts_only_the_holds_that_it_applies_to(worker):
         await worker.reserve(900, each)
     now_ns, provider_key = client.now_ns() + S, worker.own.signer.public_key
     hold = ExpiredHold(b"h", account, worker.own.account, payer.spend_key, b"", now_ns, now_ns, 1)
-    holds = [hold, replace(hold, key=provider_key, amount=10)]
+    holds = [hold, replace(hold, key=provider_key, amount=10, mandate=mandated.mandates[0][1])]
     holds.append(replace(hold, key=b"a teammate's", payee=worker.joined.account, amount=100))
 
     async def counted(payer):
