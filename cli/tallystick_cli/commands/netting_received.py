@@ -85,7 +85,7 @@ def received(
                 raise
             sequence, at_ns, is_repeat = receipt.sequence, receipt.timestamp_ns, receipt.replayed
             owed = _owed_afterwards(opened, own, other, sequence, owed - steps)
-            _warn_of_equal_wire(opened, debts, other, steps, sequence)
+            _warn_of_similar_wire(opened, debts, reference, other, steps, sequence)
         wire = f"{opened.format_for(steps, own)} from {opened.book.account_name(other)}"
         remaining = describe_debt(opened, debts.row, other, owed)
     did = f"Already recorded at {moment(at_ns)}, and not again:" if is_repeat else "Recorded"
@@ -142,22 +142,33 @@ def _owed_afterwards(
     return owed
 
 
-def _warn_of_equal_wire(
-    opened: Session, debts: OpenDebts, sender: AccountId, steps: int, sequence: int
+def _warn_of_similar_wire(
+    opened: Session, debts: OpenDebts, reference: str, sender: AccountId, steps: int, sequence: int
 ) -> None:
-    """Warns if the new record `sequence` may repeat a wire under a mistyped reference.
+    """Warns if the new record `sequence` may repeat a wire, with one mistyped argument.
 
     `debts` was read before the new record, and so lacks it.
     """
-    earlier = _latest_equal_wire(opened, debts, sender, steps)
+    spellings, equal = _spellings(reference), _latest_equal_wire(opened, debts, sender, steps)
+    respelt = [x for x in _unrefunded(debts, _records(debts)) if x.reference in spellings]
     settlements = [each.sequence for each in debts.postings if each.cause == Cause.NETTING.name]
-    if earlier and earlier.sequence > settlements[-1]:  # equal wires in different months are usual
-        amount = opened.format_amount(steps, debts.row.unit)
-        _warn(
-            f"Record {earlier.sequence} has the same sender and amount, with another reference. If "
-            "only one wire has arrived, its sender undoes the new record with "
-            f"`tallystick refund {sequence} {amount}`."
-        )
+    if respelt:
+        earlier = respelt[0]
+        likeness = f"another spelling of this reference, for {_describe(opened, debts, earlier)}"
+    elif equal and equal.sequence > settlements[-1]:  # equal wires in different months are usual
+        earlier, likeness = equal, "the same sender and amount, with another reference"
+    else:
+        return
+    _warn(
+        f"Record {earlier.sequence} has {likeness}. If only one wire has arrived, its sender "
+        "undoes the new record with "
+        f"`tallystick refund {sequence} {opened.format_amount(steps, debts.row.unit)}`."
+    )
+
+
+def _describe(opened: Session, debts: OpenDebts, record: Posting) -> str:
+    sender = opened.book.account_name(AccountId(record.counterparty))
+    return f"{opened.format_amount(record.amount, debts.row.unit)} from {sender}"
 
 
 def _warn(text: str) -> None:
@@ -234,21 +245,27 @@ def _find_earlier(
     key, spellings = reference_number(reference), _spellings(reference)
     exact = [each for each in _records(debts) if each.reference == key]
     equal = [x for x in _equal_wires(opened, debts, sender, wired) if x.reference in spellings]
+    # A recorded wire comes before any refusal, whose advice would record it a second time.
+    if recorded := _unrefunded(debts, equal):
+        return next((each for each in recorded if each in exact), recorded[0])
     for use in exact or equal:
-        if refund := next((each for each in debts.postings if each.cited == use.sequence), None):
+        if refunds := [each for each in debts.postings if each.cited == use.sequence]:
+            advice = "To record the wire again, use a new reference."
+            if left := use.amount - sum(each.amount for each in refunds):
+                advice = (
+                    f"{opened.format_amount(left, debts.row.unit)} of it is still recorded. If "
+                    "more has arrived, record only the difference, and use a new reference."
+                )
             raise InvalidArgument(
-                f"Record {use.sequence} already has this reference, and record {refund.sequence} "
-                "has refunded it. Nothing was recorded.",
-                advice="To record the wire again, use a new reference.",
+                f"Record {use.sequence} already has this reference, and record "
+                f"{refunds[0].sequence} has refunded it. Nothing was recorded.",
+                advice=advice,
             )
-        if use in equal:
-            return use
     if exact:
         first = exact[0]
         raise InvalidArgument(
             f"Record {first.sequence} already has this reference, for "
-            f"{opened.format_amount(first.amount, debts.row.unit)} from "
-            f"{opened.book.account_name(AccountId(first.counterparty))}. Nothing was recorded.",
+            f"{_describe(opened, debts, first)}. Nothing was recorded.",
             advice="Each wire needs its own reference. If that record is wrong, its sender undoes "
             f"it with `tallystick refund {first.sequence} AMOUNT`, and you use a new reference.",
         )
@@ -275,6 +292,11 @@ def _records(debts: OpenDebts) -> list[Posting]:
     return [x for x in debts.postings if (x.cause, x.side) == (Kind.TRANSFER.name, Side.DEBIT)]
 
 
+def _unrefunded(debts: OpenDebts, records: list[Posting]) -> list[Posting]:
+    refunded = {each.cited for each in debts.postings}
+    return [each for each in records if each.sequence not in refunded]
+
+
 def _equal_wires(opened: Session, debts: OpenDebts, sender: AccountId, wired: int) -> list[Posting]:
     """Returns the records with this sender and amount, oldest first.
 
@@ -292,9 +314,7 @@ def _latest_equal_wire(
     opened: Session, debts: OpenDebts, sender: AccountId, wired: int
 ) -> Posting | None:
     """Returns the latest record with this sender and amount that has not been refunded."""
-    refunded = {each.cited for each in debts.postings}
-    equal = _equal_wires(opened, debts, sender, wired)
-    return next((each for each in reversed(equal) if each.sequence not in refunded), None)
+    return next(reversed(_unrefunded(debts, _equal_wires(opened, debts, sender, wired))), None)
 
 
 def _amount_to_record(opened: Session, debts: OpenDebts, sender: AccountId, wired: int) -> int:
@@ -343,7 +363,9 @@ def _advice(opened: Session, debts: OpenDebts, sender: AccountId, wired: int) ->
             "A closed window awaits settlement. Record a wire for that window once the clearing "
             "house has run `netting settle`."
         )
-    elif not earlier:
+    elif earlier:
+        advice.append("Otherwise record only what is open.")
+    else:
         if any(position_of(state.open, account).due for state, account in joined):
             advice.append("Record an advance for the open window once that is settled.")
         advice.append(

@@ -292,9 +292,29 @@ def test_a_respelt_reference_records_nothing(labs, first, second):
 def test_a_similar_reference_with_another_sender_or_amount_is_a_new_wire(labs):
     labs.settle("b a 61", "c a 30")
     labs.do(received("a", 15, "b", "ab12"))
-    labs.do(received("a", 14, "b", "'ab 12'"), received("a", 15, "c", "AB12"))
+    for other in (received("a", 14, "b", "'ab 12'"), received("a", 15, "c", "AB12")):
+        warning = labs.do(other).err
+        assert "another spelling of this reference, for 15.00 DUE from b.due" in warning
+    assert "Already recorded" in labs.do(received("a", 15, "b", "AB12")).out
     assert labs.balances() == [47, -32, -15]
-    assert "for 15.00 DUE from c.due" in labs.refused(received("a", 15, "b", "AB12"))
+    labs.do(re.search("`tallystick (refund .*?)`", warning)[1])
+    assert labs.balances() == [62, -32, -30]
+
+
+def test_a_wire_that_was_corrected_under_another_spelling_is_not_to_be_recorded_again(labs):
+    labs.settle("b a 61")
+    wrong = labs.do(f"{received('a', 51, 'b', 'ab12')} --json").json["sequence"]
+    labs.do(f"refund {wrong} 51 DUE -k b")
+    assert "spelling" not in labs.do(received("a", 15, "b", "AB12")).err
+    assert "Already recorded" in labs.do(received("a", 15, "b", "ab12")).out
+    assert labs.balances() == [46, -46, 0]
+
+
+def test_only_the_refunded_part_of_a_wire_is_to_be_recorded_again(labs):
+    labs.settle("b a 61")
+    sequence = labs.do(f"{received('a', 24, 'b')} --json").json["sequence"]
+    labs.do(f"refund {sequence} 3 DUE -k b", f"refund {sequence} 1 DUE -k b")
+    assert "20.00 DUE of it is still recorded" in labs.refused(received("a", 24, "b", "REF-1"))
 
 
 def test_an_incoming_transfer_with_the_reference_is_no_record_of_the_wire(labs):
@@ -393,6 +413,14 @@ def test_only_money_that_is_not_owed_is_to_be_wired_back(labs, before, wire, sai
     advice = labs.refused(received("a", wire, "b", "retyped"))
     assert (said in advice, "back" in advice) == (True, is_wired_back)
     assert ("advance" in advice) == ("advance" in said)
+
+
+def test_a_wire_that_equals_last_months_is_not_left_without_advice(labs):
+    labs.settle("b a 40")
+    labs.do(received("a", 40, "b"))
+    labs.settle("b a 30")
+    advice = labs.refused(received("a", 40, "b", "ref-2"))
+    assert "nothing is left to do. Otherwise record only what is open." in advice
 
 
 def test_nothing_is_to_be_wired_back_if_the_windows_are_unknown(labs, monkeypatch):
