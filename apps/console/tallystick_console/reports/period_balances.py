@@ -6,7 +6,7 @@ account for everything that the ledger has posted until now. Otherwise the accou
 outside the gateway, and its whole history is read.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -49,8 +49,8 @@ class MovementKind(StrEnum):
 class Movement(NamedTuple):
     """A change of a balance. The amount is negative if money has left the account.
 
-    `is_with_bank` is whether it is a top-up, a return, or the refund of either. `is_with_outsider`
-    is whether the other side is none of the seller's bank, providers and customers, and no grant.
+    `is_with_bank` is whether it is a top-up, a return, or the refund of either. `outsider` is the
+    other account, unless that is the seller's bank, a provider, a customer or a grant.
     """
 
     time_ns: int
@@ -58,7 +58,7 @@ class Movement(NamedTuple):
     amount: int
     sequence: int
     is_with_bank: bool = False
-    is_with_outsider: bool = False
+    outsider: bytes | None = None
     is_refund: bool = False
 
 
@@ -78,12 +78,41 @@ class Counterparties:
     is_customer: Callable[[bytes], bool]
 
 
+class _Funding:
+    """Follows where an account's money has come from, given its movements, oldest first."""
+
+    def __init__(self) -> None:
+        self._funded = 0  # all that has come from others than outsiders, except refunds of sales
+        self._since_funded = 0  # what outsiders have added since the last such movement
+        self._transferred = Counter[bytes]()  # by each outsider, net
+
+    def add(self, movement: Movement) -> int:
+        """Returns the new money that an outsider adds, which excludes what it only gives back."""
+        if movement.outsider is None:
+            if movement.amount > 0 and movement.kind is not MovementKind.SALE:
+                self._funded += movement.amount
+                self._since_funded = 0
+            return 0
+        # The account's own money is with this outsider if it has sent more than it has received,
+        # both there and in all.
+        parked = max(0, -max(self._transferred[movement.outsider], self._transferred.total()))
+        new = 0 if movement.is_refund else max(0, movement.amount - parked)
+        self._since_funded += min(new, movement.amount)
+        if movement.kind is MovementKind.TRANSFER:
+            self._transferred[movement.outsider] += movement.amount
+        return new
+
+    def from_outsiders(self, balance: int) -> int:
+        """Returns the part of the present balance that can only have come from outsiders."""
+        return max(0, balance if balance <= self._since_funded else balance - self._funded)
+
+
 @dataclass(slots=True)
 class PeriodBalances:
     """`usage` and `refunds` exclude grants' shares. `transfers` includes the top-ups.
 
-    `with_outsiders` are the period's movements with outsiders. `opening_from_outsiders` is the part
-    of the opening balance that exceeds all other money that the account had received until then.
+    `added_by_outsiders` is the period's new money from outsiders, less what has gone to them. The
+    other two amounts `from_outsiders` are parts of the opening and the closing balance.
     """
 
     opening: int = 0
@@ -91,8 +120,9 @@ class PeriodBalances:
     refunds: int = 0
     elsewhere: int = 0
     transfers: list[Movement] = field(default_factory=list)
-    with_outsiders: list[Movement] = field(default_factory=list)
+    added_by_outsiders: int = 0
     opening_from_outsiders: int = 0
+    closing_from_outsiders: int = 0
 
     @property
     def top_ups(self) -> int:
@@ -114,21 +144,22 @@ class PeriodBalances:
 
         That is a prepaid customer's net payment, and the net usage of a customer on credit. So it
         needs no customer type, which may have changed since. Nobody was invoiced for money from
-        outsiders, so that is added when it is spent or pays a debt. The result is None if a
-        customer has spent both such money and prepaid credit, because it then has no single type.
+        outsiders, so that is added when it is spent or pays a debt, and subtracted when a refund
+        restores it. The result is None if a customer has spent both such money and prepaid credit,
+        because it then has no single type.
 
         `redemptions` are the sequence numbers of redeemed codes, which were invoiced when sold.
         """
         paid = sum(each.amount for each in self.transfers if each.is_with_bank)
         new_debt = max(0, -self.closing) - max(0, -self.opening)
         brought = self.opening_from_outsiders
-        net = sum(each.amount for each in self.with_outsiders)
-        received = sum(x.amount for x in self.with_outsiders if x.amount > 0 and not x.is_refund)
+        available = brought + self.added_by_outsiders
         # Money from outsiders counts as spent last.
-        spent = max(0, brought + min(net, received) - max(0, self.closing))
+        spent = max(0, available - max(0, self.closing))
         if spent and self.opening - brought + paid > 0:
             return None
-        return paid - self.redeemed(redemptions) + new_debt + spent
+        restored = max(0, min(self.closing_from_outsiders - available, self.refunds - self.usage))
+        return paid - self.redeemed(redemptions) + new_debt + spent - restored
 
 
 class _HistoryTooLongError(Exception):
@@ -214,17 +245,17 @@ class BalanceReader:
 
         Those before the period go into the opening balance, and those after it are ignored.
         """
-        funded = 0
+        funding, new, net = _Funding(), 0, 0
         for each in movements:
             if each.time_ns >= self._sales.to_ns:
                 break
+            added = funding.add(each)
             if each.time_ns < self._sales.from_ns:
                 balances.opening += each.amount
-                if each.kind is not MovementKind.SALE and not each.is_with_outsider:
-                    funded += max(0, each.amount)
+                balances.opening_from_outsiders = funding.from_outsiders(balances.opening)
                 continue
-            if each.is_with_outsider:
-                balances.with_outsiders.append(each)
+            if each.outsider is not None:
+                new, net = new + added, net + each.amount
             if each.kind is MovementKind.SALE:
                 balances.usage += max(0, -each.amount)
                 balances.refunds += max(0, each.amount)
@@ -232,7 +263,8 @@ class BalanceReader:
                 balances.elsewhere += each.amount
             else:
                 balances.transfers.append(each)
-        balances.opening_from_outsiders = max(0, balances.opening - funded)
+        balances.added_by_outsiders = min(new, net)
+        balances.closing_from_outsiders = funding.from_outsiders(balances.closing)
         return balances
 
     def _all_but_sales(
@@ -317,7 +349,7 @@ class BalanceReader:
             posting.posted_change,
             posting.sequence,
             is_with_bank,
-            is_with_outsider=not (is_known or self._known.is_customer(other)),
+            outsider=None if is_known or self._known.is_customer(other) else other,
             is_refund=posting.cause in GIVES_BACK,
         )
 

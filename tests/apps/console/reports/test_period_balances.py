@@ -1,6 +1,7 @@
 """A period's balances, from the account's transfers or from its whole history."""
 
 from dataclasses import replace
+from random import Random
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -12,7 +13,7 @@ from tallystick.statements.exports.invoice import Sum
 from tallystick.statements.reports import Group, Selection
 from tallystick_console.reports import period_balances
 
-ANN, BOB, SHOP, FLOAT, LAB = b"ann", b"bob", b"shop", b"float", b"lab"
+ANN, BOB, SHOP, FLOAT, LAB, SAVINGS = b"ann", b"bob", b"shop", b"float", b"lab", b"savings"
 DEBITS = {(ANN, 71): 12, (ANN, 72): 0, (BOB, 73): 12}  # by account and key, with their numbers
 # Time and sequence number, kind, counterparty, amount, cited record. The period is from 10 to 20.
 HISTORY = [
@@ -184,6 +185,50 @@ INVOICES = {
         [moved(1, FLOAT, 50), moved(2, FLOAT, -9), moved(3, LAB, 5), used(12, 46)],
         0,
     ),
+    "a refund of usage that an outsider paid": (
+        [moved(1, LAB, 50), used(2, 12), used(11, 1), refund(12, SHOP, 4, 2)],
+        -3,
+    ),
+    "a refund that exceeds the new debt": (
+        [IN_DEBT, moved(2, LAB, 20), used(3, 3), refund(12, SHOP, 5, 1)],
+        -5,
+    ),
+    "a refund of prepaid usage": (
+        [moved(1, FLOAT, 50), used(2, 12), moved(3, LAB, 5), refund(12, SHOP, 4, 2)],
+        0,
+    ),
+    "a refund of what an outsider's money bought elsewhere": (
+        [moved(1, LAB, 50), used(2, 9, LAB), refund(12, LAB, 9, 2)],
+        0,
+    ),
+    "a debt paid by a top-up, and the next by too large a transfer": (
+        [IN_DEBT, moved(2, FLOAT, 20), used(3, 20), moved(4, LAB, 25), used(12, 9)],
+        9,
+    ),
+    "prepaid credit that another seller has refunded": (
+        [used(1, 9, LAB), moved(2, FLOAT, 9), refund(3, LAB, 9, 1), used(12, 9)],
+        0,
+    ),
+    "prepaid credit that was parked elsewhere": (
+        [moved(1, FLOAT, 50), moved(2, LAB, -50), moved(11, LAB, 50), used(12, 50)],
+        0,
+    ),
+    "more than was parked": (
+        [moved(1, FLOAT, 50), moved(2, LAB, -50), moved(11, LAB, 57), used(12, 57)],
+        7,
+    ),
+    "a debt to a third party that an outsider pays": (
+        [moved(1, LAB, -9), moved(11, SAVINGS, 9)],
+        0,
+    ),
+    "prepaid credit that was parked last month": (
+        [moved(1, FLOAT, 50), moved(2, LAB, -50), moved(3, LAB, 50), used(12, 50)],
+        0,
+    ),
+    "an outsider's money that was parked elsewhere": (
+        [moved(1, SAVINGS, 50), moved(2, LAB, -50), moved(11, LAB, 50), used(12, 50)],
+        50,
+    ),
 }
 
 
@@ -191,3 +236,18 @@ INVOICES = {
 def test_what_is_to_be_invoiced(monkeypatch, entries, expected):
     unexplained = Mock(credits_posted=10**6, debits_posted=0)  # so that the whole history is read
     assert read_balances(monkeypatch, entries, Sum(), unexplained).to_invoice(()) == expected
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_customer_whom_only_an_outsider_funds_is_invoiced_its_net_usage(monkeypatch, seed):
+    rng, entries, refundable, net_usage = Random(seed), [], 0, 0
+    for at in range(1, 20):
+        if rng.random() < 0.3:
+            entries.append(moved(at, LAB, rng.randint(1, 30)))
+            continue
+        amount = rng.randint(-min(refundable, 20), 20)
+        entries.append(used(at, amount) if amount > 0 else refund(at, SHOP, -amount, 0))
+        refundable += amount
+        net_usage += amount if at >= 10 else 0
+    unexplained = Mock(credits_posted=10**6, debits_posted=0)
+    assert read_balances(monkeypatch, entries, Sum(), unexplained).to_invoice(()) == net_usage
