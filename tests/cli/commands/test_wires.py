@@ -226,13 +226,23 @@ def test_the_closed_window_is_itemized_from_the_cache_of_bill(labs, tmp_path):
         with Client.from_profile(key=payer) as client:
             return client.payments.transfer(f"{payer}.iou", f"{payee}.iou", amount * 10**9).sequence
 
+    def sell(seller, buyer, amount):
+        with Client.from_profile(key=buyer) as client:
+            hold = client.holds.reserve(f"{buyer}.iou", f"{seller}.iou", amount * 10**9)
+        with Client.from_profile(key=seller) as client:
+            return client.holds.capture(hold.id, amount * 10**9, final=True).sequence
+
+    labs.settle("b a 40")
     labs.settle("b a 20")
     pay("a", "c", 3)
+    sell("c", "a", 2)
+    labs.do(f"refund {sell('a', 'c', 9)} 1 IOU -k a")
     labs.do(f"dispute open {pay('b', 'a', 61)} 7 IOU", "netting close IOU -k house")
     pay("b", "a", 13)
     (shown,) = labs.do("netting show IOU -k a --json").json["closed_sums"]
     figures = [int(shown[x]) for x in ("transfers", "carried_over", "remainder", "to_settle")]
-    assert figures == [58 * 10**9, -7 * 10**9, 0, 51 * 10**9]
+    assert figures == [58 * 10**9, -7 * 10**9, 0, 57 * 10**9]
+    assert (int(shown["sold"]), int(shown["bought"])) == (8 * 10**9, 2 * 10**9)
     assert [each.name for each in tmp_path.rglob("*.sqlite")] == ["tallystick-bills.sqlite"]
 
 
@@ -299,6 +309,22 @@ def test_a_similar_reference_with_another_sender_or_amount_is_a_new_wire(labs):
     assert labs.balances() == [47, -32, -15]
     labs.do(re.search("`tallystick (refund .*?)`", warning)[1])
     assert labs.balances() == [62, -32, -30]
+
+
+def test_a_repeat_reports_the_record_with_its_own_spelling(labs):
+    labs.settle("b a 61")
+    labs.do(received("a", 15, "b", "ab12"))
+    second = labs.do("transfer a.due b.due 15 DUE --idempotency-key AB12 --json").json
+    repeat = labs.do(f"{received('a', 15, 'b', 'AB12')} --json").json
+    assert repeat["sequence"] == second["receipt"]["sequence"]
+
+
+def test_a_repeat_is_found_on_a_later_page_of_the_history(labs, monkeypatch):
+    monkeypatch.setattr(open_debts, "_PAGE_RECORDS", 1)
+    labs.settle("b a 61")
+    labs.do(received("a", 15, "b"))
+    repeat = labs.do(f"{received('a', 15, 'b', 'REF-1')} --json").json
+    assert (repeat["replayed"], repeat["open"]) == (True, "46000000000")
 
 
 def test_a_wire_that_was_corrected_under_another_spelling_is_not_to_be_recorded_again(labs):

@@ -205,6 +205,10 @@ INVOICES = {
         [IN_DEBT, moved(2, FLOAT, 20), used(3, 20), moved(4, LAB, 25), used(12, 9)],
         9,
     ),
+    "a debt paid by a transfer, and then prepaid credit": (
+        [IN_DEBT, moved(2, LAB, 20), moved(3, FLOAT, 15), used(12, 9)],
+        0,
+    ),
     "prepaid credit that another seller has refunded": (
         [used(1, 9, LAB), moved(2, FLOAT, 9), refund(3, LAB, 9, 1), used(12, 9)],
         0,
