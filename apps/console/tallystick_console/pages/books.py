@@ -134,7 +134,8 @@ def _read_books(console: ConsoleContext, sales: Selection, now_ns: int) -> Books
         rows = [*_rows(console, sales, customers)]
         unreadable = [row for row in rows if row.figures.closing_balance is None]
         readable = (row for row in rows if row.figures.closing_balance is not None)
-        month_books.rows.extend(row for row in readable if any(row.figures))
+        # Transfers that cancel in `other` can leave an amount to invoice, or one to check.
+        month_books.rows.extend(x for x in readable if any(x.figures) or x.to_invoice != 0)
         month_books.rows.extend(_with_recorded_top_ups(console, sales, unreadable))
     month_books.rows.sort(key=lambda row: row.customer.title.casefold())
     _LATEST.clear()  # only the month that was read last is cached

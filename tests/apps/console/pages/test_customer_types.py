@@ -77,6 +77,30 @@ async def test_a_redeemed_code_is_not_invoiced_again(ledger_web, seller):
     assert [*rows_of(staff.response)[0]][-2:] == ["contact", "to_invoice"]
 
 
+async def test_a_debit_without_a_float_and_a_customers_gift_are_not_invoiced(ledger_web, seller):
+    market, staff = seller.place.market, await ledger_web.visit(SELLER)
+    (giver, _), (taker, _) = await seller.team("giver", 9_000), await seller.team("taker", 0)
+    seller.service.settings = seller.settings.model_copy(update={"top_up": None})
+    await seller.service.withdraw(giver, "chargeback", "bank", 2_000)
+    for payer, payee, amount in ((giver, taker.id, 500), (taker, market.payee_account, 400)):
+        owner = await seller.service.owner(payer)
+        await market.client.transfer(payer.id, payee, amount, signer=owner)
+    books = await download(staff, "/books.csv", "closing_balance", "to_invoice")
+    assert (books["giver"], books["taker"]) == (["6.50", "7.00"], ["0.10", "0.00"])
+
+
+async def test_a_row_whose_movements_cancel_is_listed_if_it_has_an_invoice(ledger_web, seller):
+    market, staff = seller.place.market, await ledger_web.visit(SELLER)
+    (team, _), _ = await seller.team(money=0), await seller.team("idle", 0)
+    savings = (await market.client.accounts.open(market.unit)).id
+    await market.client.units.issue(market.unit, savings, 500)
+    await market.client.transfer(savings, team.id, 500)
+    owner = await seller.service.owner(team)
+    await market.client.transfer(team.id, market.payee_account, 500, signer=owner)
+    books = await download(staff, "/books.csv", "to_invoice")
+    assert (books.get("acme"), books.get("idle")) == (["0.50"], None)
+
+
 async def test_the_page_explains_an_empty_cell(ledger_web, seller):
     ledger_web.render_pages()
     staff, (team, main) = await ledger_web.visit(SELLER), await seller.team(money=0)
