@@ -198,7 +198,10 @@ INVOICES = {
         0,
     ),
     "a refund of what an outsider's money bought elsewhere": (
-        [moved(1, LAB, 50), used(2, 9, LAB), refund(12, LAB, 9, 2)],
+        [
+            *(moved(1, LAB, 50), used(2, 9, LAB), refund(11, LAB, 9, 2)),
+            *(used(12, 4), refund(13, SHOP, 4, 12)),
+        ],
         0,
     ),
     "a debt paid by a top-up, and the next by too large a transfer": (
@@ -215,6 +218,10 @@ INVOICES = {
     ),
     "prepaid credit that was parked elsewhere": (
         [moved(1, FLOAT, 50), moved(2, LAB, -50), moved(11, LAB, 50), used(12, 50)],
+        0,
+    ),
+    "prepaid credit after a gift has gone back": (
+        [moved(1, FLOAT, 10), moved(2, LAB, 20), moved(3, LAB, -20), used(12, 9)],
         0,
     ),
     "more than was parked": (
