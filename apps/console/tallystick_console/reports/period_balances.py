@@ -158,7 +158,9 @@ class PeriodBalances:
         spent = max(0, available - max(0, self.closing))
         if spent and self.opening - brought + paid > 0:
             return None
-        restored = max(0, min(self.closing_from_outsiders - available, self.refunds - self.usage))
+        restored = 0
+        if self.closing == self.closing_from_outsiders:  # or else refunds restore prepaid credit
+            restored = max(0, min(self.closing - available, self.refunds - self.usage))
         return paid - self.redeemed(redemptions) + new_debt + spent - restored
 
 

@@ -197,6 +197,10 @@ INVOICES = {
         [moved(1, FLOAT, 50), used(2, 12), moved(3, LAB, 5), refund(12, SHOP, 4, 2)],
         0,
     ),
+    "a refund of prepaid usage, beside a larger gift": (
+        [moved(1, FLOAT, 50), moved(2, LAB, 20), used(3, 12), refund(12, SHOP, 4, 3)],
+        0,
+    ),
     "a refund of what an outsider's money bought elsewhere": (
         [
             *(moved(1, LAB, 50), used(2, 9, LAB), refund(11, LAB, 9, 2)),
