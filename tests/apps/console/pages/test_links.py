@@ -81,7 +81,7 @@ async def test_only_the_seller_finds_calls_by_a_customers_name(ledger_web):
     assert not ledger_web.shown.lines
     await page(provider, "/calls", customer="dan")
     assert not ledger_web.shown.lines
-    assert not re.search("/customers|bea|dan", text(await page(provider, "/calls")))
+    assert not re.search(r"/customers|\b(bea|dan)\b", await page(provider, "/calls"))
     await follow(provider, ledger_web.shown.lines[0].customer)
     assert [each.row.net for each in ledger_web.shown.lines] == [500]
 
