@@ -274,10 +274,13 @@ $(OPERATIONS)/bin/weed:
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
 		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
 
-# Builds the image, and runs the Kubernetes manifests' pods in it. Needs root, and no registry.
+# Builds the image, and runs the Compose file and the Kubernetes pods. Needs root, and no registry.
 # Buildah leaves its storage mounted, so it gets a mount namespace.
 .PHONY: test-containers
-test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/kubernetes/bin/kubectl
+test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/.stamp-podman \
+		$(CONTAINERS)/kubernetes/bin/kubectl $(CONTAINERS)/compose/bin/docker-compose
+	@for program in caddy prometheus; do command -v $$program >/dev/null || { \
+		echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
 	@echo "==> image"
 	@unshare --mount $(BIN)/python -m tests.containers.image
 	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" unshare --mount \
@@ -293,6 +296,21 @@ $(CONTAINERS)/.stamp-debian:
 		--include=python3-venv,python-is-python3,ca-certificates,netbase,tzdata \
 		bookworm $(@D)/debian >$(@D)/debian.log || { tail $(@D)/debian.log >&2; exit 1; }
 	@touch $@
+
+$(CONTAINERS)/.stamp-podman: | $(CONTAINERS)/.stamp-debian
+	@echo "==> Podman and Docker's client from Debian 13"
+	@rm -rf --one-file-system $(@D)/podman
+	@unshare --mount debootstrap --variant=minbase \
+		--include=podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-cli,curl,openssl \
+		trixie $(@D)/podman >$(@D)/podman.log || { tail $(@D)/podman.log >&2; exit 1; }
+	@touch $@
+
+$(CONTAINERS)/compose/bin/docker-compose:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> Docker Compose from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/compose" \
+		--override-channels --channel conda-forge docker-compose=5.5.1
 
 $(CONTAINERS)/kubernetes/bin/kubectl:
 	@command -v micromamba >/dev/null || { \

@@ -107,7 +107,19 @@ def build() -> None:
     )
     options = ("--isolation=chroot", "--pull=never", *(f"--volume={each}" for each in mounts))
     buildah("build", *options, "--file", _DOCKERFILE, "--tag=tallystick", ".")
-    buildah("rmi", "--prune")
+
+
+def create_compose_images() -> None:
+    """Makes an image to upgrade to, and stand-ins with this machine's Caddy and Prometheus."""
+    with container_of("tallystick") as container:
+        buildah("config", "--label=release=new", container)
+        buildah("commit", container, "tallystick:new")
+    *_, slim = re.findall(r"(?m)^FROM (\S+)", _DOCKERFILE.read_text())
+    services = (REPOSITORY / "deploy/compose.yaml").read_text()
+    for image, name in re.findall(r"image: ((?:\w+/)?(\w+):\S+)", services):
+        with container_of(slim) as container:
+            buildah("copy", container, Path(program(name)).resolve(), f"/usr/bin/{name}")
+            buildah("commit", container, image)
 
 
 if __name__ == "__main__":
@@ -115,3 +127,5 @@ if __name__ == "__main__":
     download_dependencies()
     create_bases()
     build()
+    create_compose_images()
+    buildah("rmi", "--prune")
