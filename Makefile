@@ -67,58 +67,42 @@ FUZZ_SECONDS ?= 15
 # Blocks that the kernel applied from the saved corpus, to check against the specification.
 REPLAYED := .build/replayed-blocks
 FUZZ ?=
-# Install directory of `make test-real`.
-REAL := .build/real
-# The OpenID Connect provider of `make test-real` and `make test-browser`.
-IDENTITY := .build/identity/provider.mjs
-# Programs from conda-forge for `make test-operations`.
-OPERATIONS := .build/operations
-# Programs, stand-in base images and packages for `make test-containers`.
-CONTAINERS := .build/containers
-# Python for Windows and the SDK's dependencies, which `make test-operations` runs under Wine.
-WINDOWS := .build/windows
-WINE := .build/wine
-# ClickHouse's engine, with which these tests query an export.
-CHDB := .build/chdb
-LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
-EXTENDED_PROGRAMS := $(REAL)/node/vercel.mjs $(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp \
-	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl $(REAL)/keycloak/.stamp
-REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/ollama/bin/ollama $(REAL)/chat.gguf $(REAL)/embed.gguf \
-	$(IDENTITY) $(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
-OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp $(WINDOWS)/.stamp $(WINE)/.stamp
 
 .PHONY: help
 help:
-	@echo "make build   the virtual environment, the native core, the packages"
-	@echo "make economy a day of a token economy; ECONOMY='--requests 500 --seconds 30'"
-	@echo "make demo    three nodes settle real usage and survive a kill"
-	@echo "make test    the tests to run while working: minutes"
-	@echo "make test-all   all checks, in parts that resume; PARTS='node real'"
-	@echo "make test-real  the gateway with a real model server and real clients"
-	@echo "make test-browser  the web console in Chromium"
-	@echo "make check   format, lint, types, make test, and the repository's own rules"
-	@echo "make lint    the first three of these"
-	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
-	@echo "make proto   the generated code of proto/tallystick_proto/v1"
-	@echo "make layouts what Rust and the documents say of record kinds and state rows"
-	@echo "make docs    the documentation site, in .build/site"
-	@echo "make fmt     format everything, Python and Rust"
-	@echo "make locust  locust users load three nodes; LOCUST='--users 50 --seconds 30'"
-	@echo "make fuzz    the fuzzers; FUZZ_SECONDS=600 for each, FUZZ='--target frame'"
-	@echo "make wheel   one file to install elsewhere, in dist/"
-	@echo "make clean   remove all that these made"
+	@echo "make build         create .venv, compile the native core, and install the packages"
+	@echo "make demo          three nodes settle real usage and survive a kill"
+	@echo "make economy       a day of a token economy; ECONOMY='--requests 500 --seconds 30'"
+	@echo
+	@echo "make test          run the quick tests, in a few minutes"
+	@echo "make check         run make lint, make test, and the repository's own rules"
+	@echo "make test-ci       run what CI runs, in about half an hour"
+	@echo "make test-all      run every check, in parts that resume; PARTS='node real'"
+	@echo "make test-real     test the gateway with a real model server and real clients"
+	@echo "make test-browser  test the web console in Chromium"
+	@echo "make fuzz          run the fuzzers; FUZZ_SECONDS=600 for each, FUZZ='--target frame'"
+	@echo "                   tests/README.md lists the other suites."
+	@echo
+	@echo "make fmt           format Python and Rust"
+	@echo "make lint          check formatting, lint and types"
+	@echo "make layouts       regenerate code and reference pages from their Python sources"
+	@echo "make proto         regenerate the code in proto/tallystick_proto/v1"
+	@echo "make docs          build the documentation site in .build/site"
+	@echo
+	@echo "make bench         run the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
+	@echo "make locust        load-test three nodes; LOCUST='--users 50 --seconds 30'"
+	@echo "make wheel         build a wheel in dist/, to install elsewhere"
+	@echo "make clean         remove .venv and build output; .build stays, with its downloads"
 
-# conda-forge builds Python with profile-guided optimization, which pyenv does not. The tests then
-# take a quarter less processor time. Virtual environments that are created afterwards use it.
-.PHONY: optimized-python
-optimized-python: $(OPTIMIZED_PYTHON)
+# The recipes that install other programs for the tests, with their pinned versions.
+include tests/programs.mk
 
-$(OPTIMIZED_PYTHON):
-	@command -v micromamba >/dev/null || { \
-		echo "This needs micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
-	@echo "==> Python from conda-forge"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/.build/python" --override-channels \
-		--channel conda-forge python=3.11.17
+# --- Building -------------------------------------------------------------------------------------
+
+# Follows a step that has failed. Dependencies may not have wheels for a newer Python yet.
+OR_NAME_VERSIONS = || { $(BIN)/python -c 'import sys; sys.exit(sys.version_info < (3, 15))' && \
+	echo "Tallystick supports Python 3.11 to 3.14, and $(VENV) has $$($(BIN)/python --version)." \
+		"Try: make clean && make build PYTHON=/path/to/python3.14" >&2; exit 1; }
 
 # Compiles the core while pip waits for the package index, so the download adds no time.
 .PHONY: build
@@ -128,19 +112,21 @@ build: $(TOOLS_STAMP)
 $(TOOLS_STAMP): constraints.txt
 	@"$(PYTHON)" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 		found=$$("$(PYTHON)" --version 2>/dev/null || echo "not there"); \
-		echo "Tallystick needs Python 3.11 or later; '$(PYTHON)' is $$found." \
+		echo "Tallystick needs Python 3.11 to 3.14; '$(PYTHON)' is $$found." \
 			"Try: make $(MAKECMDGOALS) PYTHON=/path/to/python3.11" >&2; exit 1; }
 	@echo "==> virtual environment ($$("$(PYTHON)" --version))"
 	@test -x $(BIN)/python || "$(PYTHON)" -m venv $(VENV)
 	@# The pip that comes with Python 3.11 takes a minute longer to choose the packages.
-	@$(BIN)/pip install --quiet -c constraints.txt --upgrade pip setuptools setuptools-rust
+	@$(BIN)/pip install --quiet -c constraints.txt --upgrade pip setuptools setuptools-rust \
+		$(OR_NAME_VERSIONS)
 	@touch $@
 
 $(CORE_STAMP): $(TOOLS_STAMP) $(CORE_SOURCES)
 	@command -v cargo >/dev/null && command -v cc >/dev/null || { \
 		echo "The native core needs cargo and a C compiler: https://rustup.rs" >&2; exit 1; }
 	@echo "==> native core, profile $(CARGO_PROFILE) (some minutes the first time)"
-	@$(ALONE) TALLYSTICK_CORE=yes $(BIN)/python setup.py --quiet build_ext --inplace
+	@$(ALONE) TALLYSTICK_CORE=yes $(BIN)/python setup.py --quiet build_ext --inplace \
+		$(OR_NAME_VERSIONS)
 	@rm -f $(VENV)/.stamp-core-* && touch $@
 
 # An editable install, so this step does not depend on the core's build. Bytecode is compiled on
@@ -149,7 +135,8 @@ $(CORE_STAMP): $(TOOLS_STAMP) $(CORE_SOURCES)
 $(BUILD_STAMP): $(TOOLS_STAMP) pyproject.toml setup.py
 	@echo "==> Python packages (a minute the first time)"
 	@TALLYSTICK_CORE=no PYTHONWARNINGS=ignore $(BIN)/pip install --quiet --no-build-isolation \
-		--no-compile -c constraints.txt -e '.[node,cluster,loadtests,gateway,dev]'
+		--no-compile -c constraints.txt -e '.[node,cluster,loadtests,gateway,dev]' \
+		$(OR_NAME_VERSIONS)
 	@$(BIN)/python -c 'import pathlib, sysconfig, tomllib; \
 		project = tomllib.loads(pathlib.Path("pyproject.toml").read_text("utf-8")); \
 		folders = project["tool"]["setuptools"]["packages"]["find"]["where"]; \
@@ -182,6 +169,16 @@ release: $(TOOLS_STAMP)
 		"$(WHEELS)" >/dev/null
 	@cd "$(WHEELS)" && sha256sum tallystick-* | tee SHA256SUMS
 
+# Keeps .build, which has downloaded programs, test results and what the fuzzers have found.
+.PHONY: clean
+clean:
+	@rm -rf $(VENV) core/target core/python/tallystick_core/*.so build dist ./*.egg-info \
+		.mypy_cache .pytest_cache .ruff_cache .hypothesis
+	@find ledger client node cli apps cluster loadtests proto tests core \
+		-name __pycache__ -type d -prune -exec rm -rf {} +
+
+# --- Demos ----------------------------------------------------------------------------------------
+
 .PHONY: demo
 demo: build
 	@$(BIN)/tallystick demo
@@ -190,9 +187,15 @@ demo: build
 economy: build
 	@$(BIN)/tallystick demo economy $(ECONOMY)
 
+# --- Tiers of tests -------------------------------------------------------------------------------
+
 .PHONY: test
 test: build
 	@$(BIN)/pytest $(PARALLEL) $(if $(REPORTS),--junitxml=$(REPORTS)/test.xml) $(PYTEST_FLAGS)
+
+.PHONY: check
+check: lint test
+	@$(MAKE) test-thorough SET=ci PARALLEL= TESTS='$(REPOSITORY_TESTS)'
 
 .PHONY: test-ci
 test-ci:
@@ -210,13 +213,23 @@ test-extended: test-all
 collect-tests: $(VENV)/.stamp-browser
 	@$(BIN)/pytest --collect-only -q -m '' | grep -v '^tests/.*::'
 
-# Downloads the programs and models of `make test-real`, while other steps compute.
-.PHONY: test-programs
-test-programs: $(REAL_PROGRAMS)
+# --- Test suites, which tests/README.md describes -------------------------------------------------
 
 .PHONY: test-thorough
 test-thorough: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(TESTS) $(SUITE_FLAGS)
+
+# Runs the Rust tests, then checks the blocks from the saved corpus against the specification.
+.PHONY: test-core
+test-core: build
+	@mkdir -p .build && rm -f $(REPLAYED)
+	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
+	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
+
+# The data that each release has stored: tests/stored/README.md.
+.PHONY: test-stored
+test-stored: build
+	@$(BIN)/pytest -m '' tests/stored $(SUITE_FLAGS)
 
 # Installs into empty environments: from a git URL, from a release's files, alongside LiteLLM, at
 # the lower bounds of the dependencies, and on conda-forge's newest Python.
@@ -235,11 +248,6 @@ test-upgrade: build
 test-last-release: build
 	@$(BIN)/python -m tests.released.own_tests $(PARALLEL) $(PYTEST_FLAGS)
 
-# The data that each release has stored: tests/stored/README.md.
-.PHONY: test-stored
-test-stored: build
-	@$(BIN)/pytest -m '' tests/stored $(SUITE_FLAGS)
-
 # Three years of a ledger and a hub for each of SEEDS. The thorough tests have a short version.
 .PHONY: test-ageing
 test-ageing: build
@@ -257,6 +265,24 @@ test-faults: build
 		echo "These tests need libfiu: apt-get install fiu-utils libfiu0" >&2; exit 1; }
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m faults tests/faults $(SUITE_FLAGS)
 
+# Tests the gateway with llama-server, Ollama and client libraries. The first run downloads them.
+.PHONY: test-real
+test-real: build $(REAL_PROGRAMS) $(VENV)/.stamp-browser
+	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real $(SUITE_FLAGS)
+
+# The real Codex, Claude Code and Qwen Code, in a network namespace with only loopback.
+# AGENTS=latest selects their newest versions.
+.PHONY: test-agents
+test-agents: build
+	$(INSTALL_AGENTS)
+	@unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' - \
+		$(BIN)/pytest -m agents tests/agents $(SUITE_FLAGS)
+
+# The console in a real browser. Playwright drives the system's Chromium, and downloads none.
+.PHONY: test-browser
+test-browser: $(VENV)/.stamp-browser $(IDENTITY)
+	@$(BIN)/pytest -m browser tests/browser $(SUITE_FLAGS)
+
 # Deployment, object storage and monitoring, with the real programs. Needs root, for network
 # namespaces and small file systems.
 .PHONY: test-operations
@@ -266,13 +292,6 @@ test-operations: build $(OPERATIONS_PROGRAMS)
 			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
 	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m operations tests/operations \
 		$(SUITE_FLAGS)
-
-$(OPERATIONS)/bin/weed:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
-	@echo "==> SeaweedFS, Docker Compose and actionlint from conda-forge"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
-		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
 
 # Builds the image, and runs the Compose file and the Kubernetes pods. Needs root, and no registry.
 # Buildah leaves its storage mounted, so it gets a mount namespace.
@@ -286,86 +305,6 @@ test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/.stamp-podman \
 	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" unshare --mount \
 		$(BIN)/pytest -m containers tests/containers $(SUITE_FLAGS)
 
-$(CONTAINERS)/.stamp-debian:
-	@for program in buildah debootstrap ip nft bwrap; do \
-		command -v $$program >/dev/null || { \
-			echo "These tests need $$program. Run .ci/install-packages" >&2; exit 1; }; done
-	@echo "==> Debian, as a stand-in for the base images"
-	@rm -rf --one-file-system $(@D)/debian && mkdir -p $(@D)
-	@unshare --mount debootstrap --variant=minbase \
-		--include=python3-venv,python-is-python3,ca-certificates,netbase,tzdata \
-		bookworm $(@D)/debian >$(@D)/debian.log || { tail $(@D)/debian.log >&2; exit 1; }
-	@touch $@
-
-$(CONTAINERS)/.stamp-podman: | $(CONTAINERS)/.stamp-debian
-	@echo "==> Podman and Docker's client from Debian 13"
-	@rm -rf --one-file-system $(@D)/podman
-	@unshare --mount debootstrap --variant=minbase \
-		--include=podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-cli,curl,openssl \
-		trixie $(@D)/podman >$(@D)/podman.log || { tail $(@D)/podman.log >&2; exit 1; }
-	@touch $@
-
-$(CONTAINERS)/compose/bin/docker-compose:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
-	@echo "==> Docker Compose from conda-forge"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/compose" \
-		--override-channels --channel conda-forge docker-compose=5.5.1
-
-$(CONTAINERS)/kubernetes/bin/kubectl:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
-	@echo "==> Kubernetes and etcd from conda-forge"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubernetes" \
-		--override-channels --channel conda-forge \
-		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
-
-# Debian 12's Wine lacks a library that extensions written in Rust need.
-$(WINE)/.stamp:
-	@command -v debootstrap >/dev/null || { \
-		echo "These tests need debootstrap. Run .ci/install-packages" >&2; exit 1; }
-	@echo "==> Wine from Debian 13"
-	@rm -rf --one-file-system $(@D)/debian && mkdir -p $(@D)
-	@unshare --mount debootstrap --variant=minbase --include=wine,wine64 \
-		trixie $(@D)/debian >$(@D)/debian.log || { tail $(@D)/debian.log >&2; exit 1; }
-	@touch $@
-
-# On Linux, micromamba puts pip into the folder where Python for Linux would look.
-$(WINDOWS)/.stamp: pyproject.toml constraints.txt | build
-	@echo "==> Python for Windows from conda-forge, and wheels for it"
-	@rm -rf $(@D)
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(@D)/python" --platform win-64 \
-		--override-channels --channel conda-forge python=3.11 pip
-	@cp -r $(@D)/python/lib/python3.11/site-packages $(@D)/python/Lib/ && rm -r $(@D)/python/lib
-	@$(BIN)/python -c 'import tomllib; settings = tomllib.load(open("pyproject.toml", "rb")); \
-		print(*settings["project"]["dependencies"], *settings["build-system"]["requires"], \
-		"colorama", sep="\n")' >$(@D)/requirements.txt
-	@$(BIN)/pip download --quiet --only-binary=:all: --platform win_amd64 --python-version 3.11 \
-		-c constraints.txt -r $(@D)/requirements.txt --dest $(@D)/wheels
-	@touch $@
-
-$(CHDB)/.stamp:
-	@echo "==> chdb"
-	@"$(PYTHON)" -m venv $(@D)
-	@$(@D)/bin/pip install --quiet --no-compile chdb==4.6.0
-	@touch $@
-
-# The console in a real browser. Playwright drives the system's Chromium, and downloads none.
-.PHONY: test-browser
-test-browser: $(VENV)/.stamp-browser $(IDENTITY)
-	@$(BIN)/pytest -m browser tests/browser $(SUITE_FLAGS)
-
-# Every page in .build/screenshots, and the README's picture.
-.PHONY: screenshots
-screenshots: $(VENV)/.stamp-browser $(IDENTITY)
-	@$(BIN)/python -m tests.browser.screenshots .build/screenshots docs/console.png
-
-$(VENV)/.stamp-browser: tests/browser/requirements.txt | build
-	@command -v chromium >/dev/null || { \
-		echo "This needs Chromium: apt-get install chromium fonts-noto-cjk" >&2; exit 1; }
-	@$(BIN)/pip install --quiet -c constraints.txt -r $<
-	@touch $@
-
 # Tests against other projects' data, which is not in the repository: tests/external/README.md.
 .PHONY: test-external
 test-external: build
@@ -373,107 +312,25 @@ test-external: build
 		echo "Set EXTERNAL_DATA to the folder with the data: tests/external/README.md" >&2; exit 1; }
 	@$(BIN)/pytest tests/external $(SUITE_FLAGS)
 
-# Tests the gateway with llama-server, Ollama and client libraries. The first run downloads them.
-.PHONY: test-real
-test-real: build $(REAL_PROGRAMS) $(VENV)/.stamp-browser
-	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real $(SUITE_FLAGS)
+# See tests/fuzz/README.md.
+.PHONY: fuzz
+fuzz: build
+	$(INSTALL_ATHERIS)
+	@$(BIN)/python -m tests.fuzz.run --seconds $(FUZZ_SECONDS) $(FUZZ)
 
-# The real Codex, Claude Code and Qwen Code, in a network namespace with only loopback.
-# AGENTS=latest selects their newest versions.
-.PHONY: test-agents
-test-agents: build
-	@npm install --prefix .build/agents --loglevel=error --no-audit --no-fund \
-		@openai/codex@$(or $(AGENTS),0.177.4) @anthropic-ai/claude-code@$(or $(AGENTS),2.1.358) \
-		@qwen-code/qwen-code@$(or $(AGENTS),0.24.4)
-	@unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' - \
-		$(BIN)/pytest -m agents tests/agents $(SUITE_FLAGS)
+# Uses the same inputs on every run, so results depend only on the code. Skips the Python targets,
+# which need atheris; `make test` replays their saved inputs.
+.PHONY: fuzz-again
+fuzz-again:
+	@$(MAKE) fuzz FUZZ_SECONDS=45 FUZZ='--native --seed 1 --inputs 15000 --jobs 2'
 
-$(REAL)/llama/bin/llama-server:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need llama-server. Put it on PATH, set LLAMA_SERVER to its path, or" \
-			"install micromamba (https://mamba.readthedocs.io), which downloads it." >&2; exit 1; }
-	@echo "==> llama.cpp from conda-forge (1 GB)"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/llama" \
-		--override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
+# --- Style, generated files and the manual --------------------------------------------------------
 
-$(REAL)/ollama/bin/ollama:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
-	@echo "==> Ollama from conda-forge"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/ollama" --override-channels \
-		--channel conda-forge 'ollama=0.24.0=cpu*'
-
-$(REAL)/grpcurl/bin/grpcurl:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
-	@echo "==> grpcurl from conda-forge"
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/grpcurl" --override-channels \
-		--channel conda-forge grpcurl=1.9.3
-
-$(REAL)/keycloak/.stamp:
-	@command -v mvn >/dev/null || { \
-		echo "These tests need Maven. Run .ci/install-packages --all" >&2; exit 1; }
-	@echo "==> Keycloak from Maven Central, and Java from conda-forge"
-	@rm -rf $(@D) && mkdir -p $(@D)/server
-	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(@D)/java" --override-channels \
-		--channel conda-forge openjdk=25
-	@mvn --quiet --batch-mode dependency:copy -DoutputDirectory=$(@D) \
-		-Dartifact=org.keycloak:keycloak-quarkus-dist:26.7.3:tar.gz
-	@tar -xf $(@D)/*.tar.gz -C $(@D)/server --strip-components=1 && rm $(@D)/*.tar.gz
-	@touch $@
-
-# A separate environment: LangChain installs a pytest plugin, and packages that uvicorn would use.
-$(REAL)/venv/.stamp: tests/real/requirements.txt constraints.txt
-	@echo "==> LangChain and the model converter's libraries"
-	@"$(PYTHON)" -m venv $(@D)
-	@$(@D)/bin/pip install --quiet -c constraints.txt --upgrade pip
-	@$(@D)/bin/pip install --quiet --no-compile -c constraints.txt -r $<
-	@touch $@
-
-$(REAL)/schemathesis/.stamp:
-	@echo "==> schemathesis"
-	@"$(PYTHON)" -m venv $(@D)
-	@$(@D)/bin/pip install --quiet --no-compile schemathesis==4.32.5
-	@touch $@
-
-$(REAL)/openapi/.stamp:
-	@echo "==> openapi-python-client"
-	@"$(PYTHON)" -m venv $(@D)
-	@$(@D)/bin/pip install --quiet --no-compile openapi-python-client==0.29.1
-	@touch $@
-
-$(REAL)/jupyter/.stamp:
-	@echo "==> ipykernel"
-	@"$(PYTHON)" -m venv $(@D)
-	@$(@D)/bin/pip install --quiet --no-compile ipykernel==7.4.0
-	@touch $@
-
-$(REAL)/%.gguf: tests/real/convert.py | $(REAL)/venv/.stamp
-	@echo "==> downloading and converting the $* model"
-	@$(REAL)/venv/bin/python -m tests.real.convert $* $@
-
-# Node looks for packages beside the script, so the script is copied there.
-$(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs grpc.mjs package.json \
-	package-lock.json)
-$(IDENTITY): $(addprefix tests/real/identity/,provider.mjs package.json package-lock.json)
-$(REAL)/node/vercel.mjs $(IDENTITY):
-	@command -v npm >/dev/null || { \
-		echo "These tests need Node.js 18 or later: apt-get install nodejs npm" >&2; exit 1; }
-	@echo "==> npm packages for $(@F)"
-	@mkdir -p $(@D) && cp $^ $(@D)
-	@cd $(@D) && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
-
-# Runs the Rust tests, then checks the blocks from the saved corpus against the specification.
-.PHONY: test-core
-test-core: build
-	@mkdir -p .build && rm -f $(REPLAYED)
-	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
-	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
-
-# Only compiles for `test-upgrade`, while other tests wait.
-.PHONY: compile-release
-compile-release:
-	@$(BIN)/python -c 'from tests.released import programs; programs.build_last()'
+.PHONY: fmt
+fmt: build
+	@$(BIN)/ruff format --quiet
+	@$(BIN)/ruff check --quiet --fix
+	@cd core && cargo fmt --all
 
 .PHONY: lint
 lint: build
@@ -492,14 +349,54 @@ lint-rust:
 	@cd core && $(ALONE) cargo clippy --quiet --workspace --features python$(QUICK_SIGNING) \
 		-- -D warnings
 
-.PHONY: check
-check: lint test
-	@$(MAKE) test-thorough SET=ci PARALLEL= TESTS='$(REPOSITORY_TESTS)'
+# Generates the Rust code and docs for record kinds, state rows and codes from Python.
+.PHONY: layouts
+layouts: $(BUILD_STAMP)
+	@$(BIN)/python core/generate_layouts.py
+	@$(BIN)/python docs/generate.py
+	@$(BIN)/python client/generate.py
+
+.PHONY: proto
+proto: $(TOOLS_STAMP)
+	@$(BIN)/python -c 'import grpc_tools' 2>/dev/null || \
+		$(BIN)/pip install --quiet -c constraints.txt grpcio-tools
+	@$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=$(PROTO_OUT) \
+		--pyi_out=$(PROTO_OUT) --grpc_python_out=$(PROTO_OUT) $(PROTO_SOURCES)
+	@$(BIN)/python proto/lower_versions.py $(PROTO_OUT)
+
+# The documentation site, in .build/site. A broken link fails the build.
+.PHONY: docs
+docs: build
+	@test -x $(BIN)/mkdocs || \
+		$(BIN)/pip install --quiet -c constraints.txt mkdocs-material mkdocstrings-python
+	@mkdir -p .build/docs
+	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --config-file docs/mkdocs.yml
+
+# Every page in .build/screenshots, and the README's picture.
+.PHONY: screenshots
+screenshots: $(VENV)/.stamp-browser $(IDENTITY)
+	@$(BIN)/python -m tests.browser.screenshots .build/screenshots docs/console.png
+
+# Pins the newest versions that pyproject.toml allows.
+.PHONY: constraints
+constraints: build
+	@TALLYSTICK_CORE=no $(BIN)/pip install --quiet --upgrade --upgrade-strategy eager \
+		--no-build-isolation -e '.[node,cluster,loadtests,gateway,dev,docs]' setuptools
+	@{ sed -n '/^#/p' constraints.txt; \
+		$(BIN)/pip list --format=freeze | grep -vE '^(pip|tallystick)'; } > constraints.new
+	@mv constraints.new constraints.txt
+
+# --- Measurements ---------------------------------------------------------------------------------
 
 .PHONY: bench
 bench:  # measures what a wheel would install
 	@$(MAKE) build CARGO_PROFILE=release
 	@$(BIN)/tallystick bench $(BENCH)
+
+.PHONY: locust
+locust: build
+	@LOCUST_HTML="$${LOCUST_HTML:-.build/locust.html}" \
+		$(BIN)/python -m tallystick_loadtests.swarm run $(LOCUST)
 
 # Prints the headline table of docs/benchmarks.md. Run it on an idle machine. loadtests/README.md
 # says how to install etcd and PostgreSQL.
@@ -516,67 +413,3 @@ plot:
 	@rm -rf .build/long-run
 	@$(BIN)/python -m tests.cluster.measure_long_run .build/long-run --minutes 75 --rate 1500
 	@cp .build/long-run/long-run.svg docs/long-run.svg
-
-.PHONY: locust
-locust: build
-	@LOCUST_HTML="$${LOCUST_HTML:-.build/locust.html}" \
-		$(BIN)/python -m tallystick_loadtests.swarm run $(LOCUST)
-
-# Only this target needs atheris, which not every machine can install. See tests/fuzz/README.md.
-.PHONY: fuzz
-fuzz: build
-	@$(if $(findstring --native,$(FUZZ)),true,$(BIN)/python -c 'import atheris' 2>/dev/null || \
-		$(BIN)/pip install --quiet 'atheris>=3,<4' || { \
-		echo "atheris cannot be installed; without it: make fuzz FUZZ=--native" >&2; exit 1; })
-	@$(BIN)/python -m tests.fuzz.run --seconds $(FUZZ_SECONDS) $(FUZZ)
-
-# Uses the same inputs on every run, so results depend only on the code. Skips the Python targets,
-# which need atheris; `make test` replays their saved inputs.
-.PHONY: fuzz-again
-fuzz-again:
-	@$(MAKE) fuzz FUZZ_SECONDS=45 FUZZ='--native --seed 1 --inputs 15000 --jobs 2'
-
-.PHONY: proto
-proto: $(TOOLS_STAMP)
-	@$(BIN)/python -c 'import grpc_tools' 2>/dev/null || \
-		$(BIN)/pip install --quiet -c constraints.txt grpcio-tools
-	@$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=$(PROTO_OUT) \
-		--pyi_out=$(PROTO_OUT) --grpc_python_out=$(PROTO_OUT) $(PROTO_SOURCES)
-	@$(BIN)/python proto/lower_versions.py $(PROTO_OUT)
-
-# Generates the Rust code and docs for record kinds, state rows and codes from Python.
-.PHONY: layouts
-layouts: $(BUILD_STAMP)
-	@$(BIN)/python core/generate_layouts.py
-	@$(BIN)/python docs/generate.py
-	@$(BIN)/python client/generate.py
-
-# The documentation site, in .build/site. A broken link fails the build.
-.PHONY: docs
-docs: build
-	@test -x $(BIN)/mkdocs || \
-		$(BIN)/pip install --quiet -c constraints.txt mkdocs-material mkdocstrings-python
-	@mkdir -p .build/docs
-	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --config-file docs/mkdocs.yml
-
-.PHONY: fmt
-fmt: build
-	@$(BIN)/ruff format --quiet
-	@$(BIN)/ruff check --quiet --fix
-	@cd core && cargo fmt --all
-
-# Pins the newest versions that pyproject.toml allows.
-.PHONY: constraints
-constraints: build
-	@TALLYSTICK_CORE=no $(BIN)/pip install --quiet --upgrade --upgrade-strategy eager \
-		--no-build-isolation -e '.[node,cluster,loadtests,gateway,dev,docs]' setuptools
-	@{ sed -n '/^#/p' constraints.txt; \
-		$(BIN)/pip list --format=freeze | grep -vE '^(pip|tallystick)'; } > constraints.new
-	@mv constraints.new constraints.txt
-
-.PHONY: clean
-clean:
-	@rm -rf $(VENV) core/target core/python/tallystick_core/*.so build dist ./*.egg-info \
-		.mypy_cache .pytest_cache .ruff_cache .hypothesis
-	@find ledger client node cli apps cluster loadtests proto tests core \
-		-name __pycache__ -type d -prune -exec rm -rf {} +

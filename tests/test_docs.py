@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 from tests.manual import DOCS, section
+from tests.tiers import has_quick_tests
 
 MAX_CORE_WORDS = 12_000
+MAX_CONTRIBUTING_WORDS = 1_500
 DOCUMENTS = (
     "*.md",
     "docs/**/*.md",
@@ -54,6 +56,10 @@ def _broken_links(root: Path, document: Path) -> Iterator[str]:
 def _anchors(document: Path) -> set[str]:
     headings = HEADING.findall(CODE.sub("", document.read_text(encoding="utf-8")))
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def _makefiles(root: Path) -> str:
+    return (root / "Makefile").read_text() + (root / "tests/programs.mk").read_text()
 
 
 def _make_targets(makefile: str) -> set[str]:
@@ -159,18 +165,38 @@ def test_every_dependency_is_documented(repository_root: Path) -> None:
     assert described == names - {"tallystick"}
 
 
-@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md"])
+@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md", "tests/README.md"])
 def test_named_make_targets_exist(repository_root: Path, name: str) -> None:
-    targets = _make_targets((repository_root / "Makefile").read_text())
+    targets = _make_targets(_makefiles(repository_root))
     named = _named_targets((repository_root / name).read_text(encoding="utf-8"))
     assert {"demo", "test"} <= named
     assert named <= targets
 
 
-def test_contributing_names_all_make_targets(repository_root: Path) -> None:
-    targets = _make_targets((repository_root / "Makefile").read_text())
-    named = _named_targets((repository_root / "CONTRIBUTING.md").read_text(encoding="utf-8"))
-    assert targets - {"help"} <= named
+def test_contributors_pages_name_all_make_targets(repository_root: Path) -> None:
+    pages = (repository_root / "CONTRIBUTING.md", repository_root / "tests/README.md")
+    named = _named_targets("".join(page.read_text(encoding="utf-8") for page in pages))
+    assert _make_targets(_makefiles(repository_root)) - {"help"} <= named
+
+
+def test_contributing_stays_short(repository_root: Path) -> None:
+    text = (repository_root / "CONTRIBUTING.md").read_text(encoding="utf-8")
+    assert len(text.split()) <= MAX_CONTRIBUTING_WORDS
+
+
+def test_contributings_examples_have_quick_tests(repository_root: Path) -> None:
+    text = (repository_root / "CONTRIBUTING.md").read_text(encoding="utf-8")
+    examples = re.findall(r"`pytest (tests/\S+)`", text)
+    assert len(examples) >= 3
+    assert [name for name in examples if not has_quick_tests(repository_root / name)] == []
+
+
+def test_each_folder_of_tests_has_a_row(repository_root: Path) -> None:
+    tests = repository_root / "tests"
+    folders = {path.parent.name for path in tests.glob("*/*.py")}
+    folders |= {f"apps/{path.parent.name}" for path in tests.glob("apps/*/*.py")}
+    rows = re.findall(r"(?m)^\| `([\w/]+)/` \|", section("../tests/README.md", "Folders"))
+    assert sorted(rows) == sorted(folders)
 
 
 def test_an_unknown_make_target_is_found() -> None:

@@ -40,9 +40,9 @@ PACKAGE_DIRECTORIES: Final = (
 )
 SKIPPED_PARTS: Final = frozenset({"__pycache__", "target"})
 TEXT_SUFFIXES: Final = frozenset(
-    {".md", ".proto", ".py", ".pyi", ".rs", ".sh", ".toml", ".txt", ".yaml", ".yml"}
+    {".md", ".mk", ".proto", ".py", ".pyi", ".rs", ".sh", ".toml", ".txt", ".yaml", ".yml"}
 )
-TEXT_NAMES: Final = frozenset({".gitignore", "Makefile", "NOTICE", "run"})
+TEXT_NAMES: Final = frozenset({".gitattributes", ".gitignore", "Makefile", "NOTICE", "run"})
 GENERATED: Final = (
     "proto/tallystick_proto/v1/*_pb2*",
     "core/src/format/numbers.rs",

@@ -7,7 +7,7 @@ from typing import Final
 from tests.tidy.source import Finding, Source, matches
 
 MAX_LINE_LENGTH: Final = 100
-CODE_SUFFIXES: Final = (".py", ".pyi", ".rs", ".proto", ".sh", "Makefile", ".ci/run")
+CODE_SUFFIXES: Final = (".py", ".pyi", ".rs", ".proto", ".sh", ".mk", "Makefile", ".ci/run")
 
 # A path that exists on one machine only. /tmp is not among them: tests and examples may use it.
 MACHINE_PATH: Final = re.compile(
@@ -61,7 +61,6 @@ NONSTANDARD_PHRASES: Final = {
 }
 # These define the list, or hold text that must stay as it was released.
 _MAY_USE_ANY_PHRASE: Final = (
-    "CONTRIBUTING.md",
     "*/_aliases.txt",
     "tests/test_tidy.py",
     "tests/tidy/*",
@@ -90,7 +89,7 @@ def line_length(source: Source) -> Iterator[Finding]:
 
 def whitespace(source: Source) -> Iterator[Finding]:
     """No trailing space, no tab where it is not syntax, no CR, one newline at the end."""
-    may_have_tabs = source.path.endswith("Makefile")
+    may_have_tabs = source.path.endswith(("Makefile", ".mk"))
     for number, line in enumerate(source.lines, start=1):
         if line != line.rstrip():
             yield Finding(source.path, number, "space at the end of the line")
