@@ -132,20 +132,18 @@ class BoundedTracker(UsageTracker):
                 if self.reasoning_bytes is not None:
                     self.reasoning_bytes += utf8_size(value)
 
-    def add_usage(
-        self,
-        usage: Json,
-        choice: int | None = None,
-        *,
-        excludes_cache: bool = False,
-        prompt_only: bool = False,
+    def _parse_usage(
+        self, usage: Json, choice: int | None, *, excludes_cache: bool, prompt_only: bool
     ) -> None:
-        super().add_usage(usage, choice, excludes_cache=excludes_cache, prompt_only=prompt_only)
+        super()._parse_usage(usage, choice, excludes_cache=excludes_cache, prompt_only=prompt_only)
         self._is_reasoning_reported = Meter.REASONING in super().output(None)
         if self.prompt is not None:
             prompt = lowered(self._fold(self.prompt), Group.INPUT_TOKENS, self._prompt_limit)
             self._is_prompt_lowered |= prompt != self.prompt
             self.prompt, self.prompt_tokens = prompt, sum(prompt.values())
+
+    def has_only_counted_since(self, parsed_usages: int) -> bool:
+        return super().has_only_counted_since(parsed_usages) and not self.is_lowered
 
     @property
     def output_tokens(self) -> int:

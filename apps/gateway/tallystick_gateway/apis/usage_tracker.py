@@ -17,6 +17,9 @@ With several choices, a usage object does not say what it covers:
 So the tracker keeps two readings: the latest report as the total, and the sum over choices. The
 order of events decides between them in the first two cases, and in the third a count that does not
 rise with new output. Otherwise the reading that is nearer to the observed output wins.
+
+A running count of one choice usually differs from the previous one only by more output. Such a
+usage takes a fast path, which leaves the tracker in the same state without parsing it.
 """
 
 from collections.abc import Iterable
@@ -90,6 +93,7 @@ class UsageTracker:
         reported_writes: The cache writes in the response's headers.
         requested_writes: The most cache writes with each lifetime that the request names.
         usages: How many usage objects have arrived.
+        parsed_usages: How many of them did not take the fast path.
         chunks: How many chunks with output have arrived.
         unknown_fields: Usage fields that the reader did not know.
     """
@@ -114,7 +118,7 @@ class UsageTracker:
         """
         self.prompt: Counts | None = None
         self.prompt_tokens = prompt_estimate
-        self.usages = self.chunks = 0
+        self.usages = self.parsed_usages = self.chunks = 0
         self.knows_cache_hit = False
         self.reported_writes: Counts = {}
         self.requested_writes: Counts = {}
@@ -130,6 +134,7 @@ class UsageTracker:
         self._reports = self._unattached_reports = 0
         self._is_per_choice: bool | None = False if choices == 1 else None
         self._is_frozen = self._has_skipped = False
+        self._pattern: str | None = None  # of the usage objects that may take the fast path
 
     def add_output(self, text: str, choice: int = 0) -> None:
         self.chunks += 1
@@ -166,6 +171,26 @@ class UsageTracker:
         `choice` identifies that choice.
         """
         self.usages += 1
+        if excludes_cache or prompt_only or not self._add_usage_fast_path(usage):
+            self._parse_usage(usage, choice, excludes_cache=excludes_cache, prompt_only=prompt_only)
+
+    def _add_usage_fast_path(self, usage: Json) -> bool:
+        """Records a usage that differs from the last parsed one only in its count of output, and
+        returns whether it is such a usage.
+        """
+        if self._pattern is None or self._pattern != _pattern_of(usage):
+            return False
+        count = usage["completion_tokens"]
+        if count > self._max_output:
+            return False
+        self._total.report({Meter.OUTPUT: count})
+        self._has_skipped = False
+        return True
+
+    def _parse_usage(
+        self, usage: Json, choice: int | None, *, excludes_cache: bool, prompt_only: bool
+    ) -> None:
+        self.parsed_usages += 1
         writes = [*self.reported_writes.items(), *self.requested_writes.items()]
         report = read_usage(usage, excludes_cache=excludes_cache, cache_writes=writes)
         self.unknown_fields.update(report.unknown_fields)
@@ -183,6 +208,17 @@ class UsageTracker:
             self._add_prompt(prompt, choice)
             if self.prompt is not None and not self.knows_cache_hit:
                 self.knows_cache_hit = _mentions_cache(usage)
+        # The count was accepted, and none of it belongs to a finer meter, such as reasoning.
+        is_plain = output == self._total.reported == {Meter.OUTPUT: usage.get("completion_tokens")}
+        may_repeat = is_plain and self._choice_count == 1 and not excludes_cache
+        self._pattern = _pattern_of(usage) if may_repeat else None
+
+    def has_only_counted_since(self, parsed_usages: int) -> bool:
+        """Whether every usage after the first `parsed_usages` has taken the fast path, and the
+        server's count covers all output.
+        """
+        is_covered = not (self._total.estimated_tokens or self._has_skipped)
+        return is_covered and parsed_usages == self.parsed_usages
 
     def freeze(self) -> None:
         """Stops estimating tokens for further output, which the client will not receive. Later
@@ -215,7 +251,8 @@ class UsageTracker:
 
     def retained(self) -> list[object]:
         """Returns what can grow with the response."""
-        return [self.unknown_fields, *(x.uncounted for x in (self._total, *self._choices.values()))]
+        texts = (x.uncounted for x in (self._total, *self._choices.values()))
+        return [self.unknown_fields, self._pattern, *texts]
 
     @property
     def is_runaway(self) -> bool:
@@ -343,6 +380,21 @@ class UsageTracker:
         observed = estimate_output(self._total.chunks, self._total.size_bytes)
         distance = abs(sum(each.tokens for each in by_choice) - observed)
         return by_choice if distance < abs(self._total.tokens - observed) else [self._total]
+
+
+def _pattern_of(usage: Json) -> str | None:
+    """Returns all of a usage that stays the same while its output count and its total rise alike.
+
+    Returns None unless both are integers, and there is output. The result is a text, because `==`
+    would take 1, 1.0 and True for the same count, and the parser does not.
+    """
+    count, total = usage.get("completion_tokens"), usage.get("total_tokens")
+    if type(count) is not int or type(total) is not int or count <= 0:
+        return None
+    try:
+        return repr(usage | {"completion_tokens": 0, "total_tokens": total - count})
+    except RecursionError:
+        return None
 
 
 def _mentions_cache(usage: Json) -> bool:

@@ -60,6 +60,7 @@ class Hold:
 
     `amount` is in minor units. In loop time, `renew_at` is when to extend its lifetime, and
     `serve_until` when to stop serving if that has failed. `on_end` is called with the cost.
+    `may_rebate` is true until `forgo_rebate`.
     """
 
     def __init__(
@@ -80,7 +81,7 @@ class Hold:
         self.amount = amount
         self.renew_at = self.serve_until = 0.0
         self.on_end: Callable[[int], None] | None = None
-        self._may_rebate = True
+        self.may_rebate = True
         self._rebated: dict[tuple[Usage, bool], Usage | None] = {}  # only the latest prompt
         self._client = client
         self._journal = journal
@@ -154,7 +155,7 @@ class Hold:
         Returns None after `forgo_rebate`, or if the prompt would cost no less. `is_estimate` is
         whether the prompt's length is estimated. `_rebated` caches the result for the last prompt.
         """
-        if not self._may_rebate:
+        if not self.may_rebate:
             return None
         key = prompt, _ = prompt_of(usage), is_estimate
         if key not in self._rebated:  # a server with running usage repeats it in every chunk
@@ -171,7 +172,7 @@ class Hold:
 
     def forgo_rebate(self) -> None:
         """Rules out a rebate, whatever else happens to the call."""
-        self._may_rebate = False
+        self.may_rebate = False
         self._journal.drop_rebate(self.id)
 
     def record(self, used: RecordedUsage, rebate: Rebate | None = None) -> None:
@@ -183,10 +184,13 @@ class Hold:
         fitted = RecordedUsage(self._pricing.fit(used.usage), used.source)
         self._journal.record(self.id, fitted, rebate)
 
-    def record_more(self, output_tokens: int) -> None:
-        """Writes to the journal the estimated output produced since the last call to `record`."""
+    def record_more(self, output_tokens: int, *, is_counted: bool = False) -> None:
+        """Writes to the journal the output produced since the last call to `record`.
+
+        It is an estimate, unless `is_counted`.
+        """
         if Meter.OUTPUT in self._pricing.meters:
-            self._journal.record_more(self.id, output_tokens)
+            self._journal.record_more(self.id, output_tokens, is_counted=is_counted)
 
     @property
     def recorded(self) -> RecordedUsage | None:
@@ -239,6 +243,7 @@ class NoHold:
     id = b""
     serve_until = inf
     recorded = None
+    may_rebate = False
 
     def is_expiring(self, _: float) -> bool:
         return False
@@ -261,7 +266,7 @@ class NoHold:
     def record(self, _: RecordedUsage, __: Rebate | None) -> None:
         pass
 
-    def record_more(self, _: int) -> None:
+    def record_more(self, _: int, **__: bool) -> None:
         pass
 
     async def settle(self, _: RecordedUsage | None, __: str) -> Charge:

@@ -7,6 +7,7 @@
     used HOLD input=7,output=20 1  the call's usage so far, and who counted it; the last one wins
     used HOLD ... CUSTOMER PROMPT  the same, with the prompt to charge if the gateway dies
     more HOLD 12                   that usage, plus so many estimated output tokens
+    more HOLD 12 counted           the same, but the model server has counted these tokens
     done HOLD                      the hold has ended, or was never made
 
 Each line is written before the action that it describes: `open` before the RESERVE is sent, `used`
@@ -18,7 +19,8 @@ seconds. An unterminated last line is ignored; any other invalid line prevents t
 
 The file is compacted at startup and whenever it has grown. Version 1 has no `quote` and `more`
 lines: its `open` lines contain the quote itself. Version 2 has no accounts and no `x402` lines.
-Earlier releases ignore the customer and the prompt of a `used` line.
+Earlier releases ignore the customer and the prompt of a `used` line. Releases up to 0.11.0 ignore
+`counted`, so they charge the same amount and label it as an estimate.
 """
 
 import logging
@@ -81,6 +83,7 @@ class OpenHold:
         model: The model of a call that has ended. Only in memory.
         cost: Its cost in minor units. Only in memory.
         rebate: What applies if the gateway dies now.
+        is_more_counted: Whether the model server has counted `more_output`.
     """
 
     until_ns: int = 0
@@ -92,6 +95,7 @@ class OpenHold:
     model: str | None = None
     cost: int | None = None
     rebate: Rebate | None = None
+    is_more_counted: bool = False
 
     @property
     def used(self) -> RecordedUsage | None:
@@ -99,7 +103,8 @@ class OpenHold:
         if self.base is None or not self.more_output:
             return self.base
         usage = self.base.usage + Usage({Meter.OUTPUT: self.more_output})
-        return RecordedUsage(usage, CaptureSource.GATEWAY_COUNTED)
+        source = self.base.source if self.is_more_counted else CaptureSource.GATEWAY_COUNTED
+        return RecordedUsage(usage, source)
 
 
 class Journal:
@@ -153,7 +158,7 @@ class Journal:
             lines.append(_open_lines(hold, entry, quotes))
             if entry.base is not None:
                 lines.append(_used_line(hold, entry.base, entry.rebate))
-                lines.append(f"more {hold.hex()} {entry.more_output}\n")
+                lines.append(_more_line(hold, entry.more_output, is_counted=entry.is_more_counted))
         text = "".join(lines)
         try:
             write_text(self._path, text, mode=_PRIVATE)
@@ -207,20 +212,22 @@ class Journal:
         if entry and entry.rebate and entry.base:
             # The last `used` line wins, so it is repeated without the rebate. The `more` line
             # restores the output since then, and `record_more` goes on counting from the same base.
-            lines = f"{_used_line(hold, entry.base, None)}more {hold.hex()} {entry.more_output}\n"
+            lines = _used_line(hold, entry.base, None)
+            lines += _more_line(hold, entry.more_output, is_counted=entry.is_more_counted)
             entry.rebate = None
             with suppress(JournalFull):
                 self._append(lines)
 
-    def record_more(self, hold: HoldId, output_tokens: int) -> None:
-        """Records the estimated output since the last call to `record`, as a faster alternative to
-        that method.
+    def record_more(self, hold: HoldId, output_tokens: int, *, is_counted: bool = False) -> None:
+        """Records the output since the last call to `record`, as a faster alternative to that
+        method. It is an estimate, unless `is_counted`.
 
         Raises:
             JournalFull: Nothing was recorded.
         """
-        self._append(f"more {hold.hex()} {output_tokens}\n")
-        self._open[hold].more_output = output_tokens
+        self._append(_more_line(hold, output_tokens, is_counted=is_counted))
+        entry = self._open[hold]
+        entry.more_output, entry.is_more_counted = output_tokens, is_counted
         self._compact_if_due()
 
     def remove(self, hold: HoldId) -> None:
@@ -311,7 +318,8 @@ class Journal:
             if words[4:]:
                 entry.rebate = Rebate(PrincipalId(bytes.fromhex(words[4])), parse_usage(words[5]))
         elif words[0] == "more":
-            self._open[hold].more_output = int(words[2])
+            entry = self._open[hold]
+            entry.more_output, entry.is_more_counted = int(words[2]), words[3:] == ["counted"]
         elif words[0] == "done":
             self._open.pop(hold, None)
         else:
@@ -331,6 +339,10 @@ def _open_lines(hold: HoldId, entry: OpenHold, quotes: dict[str, int]) -> str:
     account = entry.account and f" {entry.account}"
     claim = f"x402 {hold.hex()}\n" if entry.is_unverified else ""
     return f"{definition}open {hold.hex()} {entry.until_ns} {reference}{account}\n{claim}"
+
+
+def _more_line(hold: HoldId, output_tokens: int, *, is_counted: bool) -> str:
+    return f"more {hold.hex()} {output_tokens}{' counted' if is_counted else ''}\n"
 
 
 def _used_line(hold: HoldId, used: RecordedUsage, rebate: Rebate | None) -> str:

@@ -46,6 +46,10 @@ class PaidCall:
         self._held_prompt = held_prompt_tokens
         self._held_output = request.output_bound
         self._recorded_usages = self._recorded_output = -1
+        # For `_record_fast_path`: the tracker's `parsed_usages` and the hold's `may_rebate` when
+        # the usage was last recorded in full, unless it was an estimate; and the count since then.
+        self._exact_base: tuple[int, bool] | None = None
+        self._counted_output = 0
 
     @property
     def is_within_hold(self) -> bool:
@@ -97,14 +101,33 @@ class PaidCall:
             JournalFull: It was not written.
         """
         tracker = self.tracker
-        more = tracker.output_tokens - self._recorded_output
+        tokens = tracker.output_tokens
+        more = tokens - self._recorded_output
         if tracker.usages == self._recorded_usages and more >= 0:
-            self.hold.record_more(more)
-        else:
+            self.hold.record_more(self._counted_output + more, is_counted=not more)
+            return
+        if not self._record_fast_path(more):
             estimate = None if tracker.prompt else self.estimator.capped(tracker.prompt_tokens)
             used, is_own = tracker.used(estimate), self.request.route.joined is None
             self.hold.record(used, self._rebate(used) if is_own else None)
-            self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
+            base = tracker.parsed_usages, self.hold.may_rebate
+            self._exact_base, self._counted_output = None if used.is_estimate else base, 0
+        self._recorded_usages, self._recorded_output = tracker.usages, tokens
+
+    def _record_fast_path(self, more: int) -> bool:
+        """Records `more` output tokens if a running usage has changed nothing else, and returns
+        whether. A crash then has the same result as if the whole usage had been recorded.
+        """
+        if self._exact_base is None:
+            return False
+        parsed_usages, may_rebate = self._exact_base
+        if may_rebate != self.hold.may_rebate:  # a full journal may have missed `forgo_rebate`
+            return False
+        if not self.tracker.has_only_counted_since(parsed_usages):
+            return False
+        self.hold.record_more(self._counted_output + more, is_counted=True)
+        self._counted_output += more
+        return True
 
     async def with_rebate(self, used: RecordedUsage, *, is_limited: bool) -> RecordedUsage:
         """Returns the usage after the seller's failure, unless the hold has forgone its rebate.
