@@ -58,26 +58,26 @@ def in_last_release(function, path):
     return result
 
 
-def charges(label):
+def charges(label, label_without_rebate):
     return [
         ["input=5,output=3", label, "cache_read=5"],
-        ["input=5,output=4", label, None],
+        ["input=5,output=4", label_without_rebate, None],
         ["input=5,output=5", ESTIMATED, "cache_read=5"],
     ]
 
 
 def test_the_journal_of_the_last_release_is_charged_as_before(tmp_path):
     in_last_release(write, tmp_path / "journal")
-    assert read(tmp_path / "journal") == charges(ESTIMATED)
+    assert read(tmp_path / "journal") == charges(ESTIMATED, ESTIMATED)
 
 
 def test_the_last_release_charges_counted_output_as_an_estimate(tmp_path):
     write(path := tmp_path / "journal", is_counted=True)
     written = path.read_text()
-    assert read(path) == charges(REPORTED)
+    assert read(path) == charges(REPORTED, REPORTED)
     path.write_text(written)
-    assert in_last_release(read, path) == charges(ESTIMATED)
-    assert read(path) == charges(ESTIMATED)
+    assert in_last_release(read, path) == charges(ESTIMATED, REPORTED)
+    assert read(path) == charges(ESTIMATED, REPORTED)
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ import logging
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
@@ -76,14 +76,15 @@ class OpenHold:
     Attributes:
         until_ns: Until when the ledger may still create it, in nanoseconds since 1970.
         quote: The quote that prices it, in hexadecimal; empty for a rate card.
-        base: The usage of the latest `used` line, in meters that have a price.
-        more_output: The tokens of the latest `more` line after it.
+        base: The usage that was last recorded in full, in meters that have a price.
+        more_output: The output tokens since then.
         account: The account that is paid, in hexadecimal; empty for the gateway's own.
         is_unverified: Whether the id comes from an x402 payment that has not been verified yet.
         model: The model of a call that has ended. Only in memory.
         cost: Its cost in minor units. Only in memory.
         rebate: What applies if the gateway dies now.
         is_more_counted: Whether the model server has counted `more_output`.
+        is_base_replaced: Whether the file has a `used` line after that of `base`. Only in memory.
     """
 
     until_ns: int = 0
@@ -96,6 +97,7 @@ class OpenHold:
     cost: int | None = None
     rebate: Rebate | None = None
     is_more_counted: bool = False
+    is_base_replaced: bool = False
 
     @property
     def used(self) -> RecordedUsage | None:
@@ -201,6 +203,7 @@ class Journal:
         self._append(_used_line(hold, used, rebate))
         entry = self._open[hold]
         entry.base, entry.more_output, entry.rebate = used, 0, rebate
+        entry.is_base_replaced = False
         self._compact_if_due()
 
     def drop_rebate(self, hold: HoldId) -> None:
@@ -209,14 +212,12 @@ class Journal:
         If the journal is full, the rebate is dropped only in memory.
         """
         entry = self._open.get(hold)
-        if entry and entry.rebate and entry.base:
-            # The last `used` line wins, so it is repeated without the rebate. The `more` line
-            # restores the output since then, and `record_more` goes on counting from the same base.
-            lines = _used_line(hold, entry.base, None)
-            lines += _more_line(hold, entry.more_output, is_counted=entry.is_more_counted)
+        if entry and entry.rebate and (used := entry.used):
             entry.rebate = None
             with suppress(JournalFull):
-                self._append(lines)
+                # One line has the whole usage, because a crash could tear off a second line.
+                self._append(_used_line(hold, used, None))
+                entry.is_base_replaced = True
 
     def record_more(self, hold: HoldId, output_tokens: int, *, is_counted: bool = False) -> None:
         """Records the output since the last call to `record`, as a faster alternative to that
@@ -225,8 +226,13 @@ class Journal:
         Raises:
             JournalFull: Nothing was recorded.
         """
-        self._append(_more_line(hold, output_tokens, is_counted=is_counted))
         entry = self._open[hold]
+        if entry.is_base_replaced and (
+            used := replace(entry, more_output=output_tokens, is_more_counted=is_counted).used
+        ):
+            self._append(_used_line(hold, used, None))  # a `more` line would count output twice
+        else:
+            self._append(_more_line(hold, output_tokens, is_counted=is_counted))
         entry.more_output, entry.is_more_counted = output_tokens, is_counted
         self._compact_if_due()
 
