@@ -286,6 +286,8 @@ MAX_FILE_TOKENS: Final = 1_000_000
 MAX_OVERRUN_TOKENS: Final = 200_000
 # No text averages more bytes per token. A count that implies it is garbage.
 MAX_BYTES_PER_TOKEN: Final = 128
+# A running usage with more characters is parsed in each chunk, so that no large copy is kept.
+MAX_USAGE_PATTERN_LENGTH: Final = 2_000
 # The fixed rates of last resort. English prose has 4.5 to 5 bytes per token.
 PROMPT_BYTES_PER_TOKEN: Final = 4.5
 OUTPUT_BYTES_PER_TOKEN: Final = 5

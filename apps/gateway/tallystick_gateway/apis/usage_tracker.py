@@ -251,8 +251,7 @@ class UsageTracker:
 
     def retained(self) -> list[object]:
         """Returns what can grow with the response."""
-        texts = (x.uncounted for x in (self._total, *self._choices.values()))
-        return [self.unknown_fields, self._pattern, *texts]
+        return [self.unknown_fields, *(x.uncounted for x in (self._total, *self._choices.values()))]
 
     @property
     def is_runaway(self) -> bool:
@@ -385,16 +384,18 @@ class UsageTracker:
 def _pattern_of(usage: Json) -> str | None:
     """Returns all of a usage that stays the same while its output count and its total rise alike.
 
-    Returns None unless both are integers, and there is output. The result is a text, because `==`
-    would take 1, 1.0 and True for the same count, and the parser does not.
+    Returns None unless both are integers, there is output, the total includes it, and the usage is
+    small. The result is a text, because `==` would take 1, 1.0 and True for the same count, and the
+    parser does not.
     """
     count, total = usage.get("completion_tokens"), usage.get("total_tokens")
-    if type(count) is not int or type(total) is not int or count <= 0:
+    if type(count) is not int or type(total) is not int or not 0 < count <= total:
         return None
     try:
-        return repr(usage | {"completion_tokens": 0, "total_tokens": total - count})
+        pattern = repr(usage | {"completion_tokens": 0, "total_tokens": total - count})
     except RecursionError:
         return None
+    return pattern if len(pattern) <= limits.MAX_USAGE_PATTERN_LENGTH else None
 
 
 def _mentions_cache(usage: Json) -> bool:

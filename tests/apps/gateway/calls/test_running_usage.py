@@ -13,10 +13,11 @@ from tests.apps.gateway.billing.worker import PER_TOKEN, used
 from tallystick import CaptureSource, HoldId
 from tallystick_gateway import limits
 from tallystick_gateway.apis import CHAT
-from tallystick_gateway.billing.hold import Hold
+from tallystick_gateway.billing.hold import Hold, NoHold
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.errors import JournalFull
+from tallystick_gateway.isolation.memory import size_of
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 HOLD = HoldId(bytes(16))
@@ -194,6 +195,7 @@ NEAR_MISSES = {
         *reads(2, total_tokens=10**6),
         *reads(3, total_tokens=10**6 + 1),
     ],
+    "the total less the output has too many digits to print": reads(1, total_tokens=1 - 10**4_300),
     "text is skipped": [*reads(1), ("record",), *reads(2), ("freeze",), *reads(None), ("record",)],
     "reasoning is announced": reads(0, 2, text="", reasoning_tokens=3),
     "a count changes its type": [*reads(1, cached_tokens=True), *reads(2, cached_tokens=1)],
@@ -212,11 +214,15 @@ async def call(worker):
         yield made
 
 
+def after_restart(call):
+    return Journal(call.path).open_holds[HOLD]
+
+
 def after_crash(call, *chunks):
     for each in chunks:
         call.read(each)
     call.record()
-    return Journal(call.path).open_holds[HOLD]
+    return after_restart(call)
 
 
 async def test_a_running_usage_is_parsed_and_journaled_in_full_only_once(call):
@@ -244,6 +250,62 @@ async def test_a_rebate_that_a_full_journal_has_kept_is_dropped_with_the_next_co
     assert after_crash(call, chunk_of(1)).rebate is not None
     call.on_full_disk("forgo_rebate")
     assert after_crash(call, chunk_of(2)).rebate is None
+
+
+async def test_a_torn_write_loses_no_output_that_was_recorded_before(call):
+    for count in (1, 30):
+        after_crash(call, chunk_of(count))
+    before = call.path.read_text()
+    call.forgo_rebate()
+    after = call.path.read_text()
+    for length in range(len(before), len(after) + 1):
+        call.path.write_text(after[:length])
+        entry = after_restart(call)
+        assert (entry.used, entry.rebate is None) == (
+            used("input=5,output=30"),
+            length == len(after),
+        )
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+async def test_output_is_charged_once_after_a_rebate_was_dropped(call, compacts):
+    for count in (1, 30):
+        after_crash(call, chunk_of(count))
+    call.forgo_rebate()
+    if compacts:
+        call.compact()
+    assert after_crash(call).used == call.hold.recorded == used("input=5,output=30")
+    for count in (31, 32):
+        expected = used(f"input=5,output={count}", CaptureSource.GATEWAY_COUNTED)
+        assert after_crash(call, chunk_of()).used == call.hold.recorded == expected
+    for count in (33, 35):
+        assert after_crash(call, chunk_of(count)).used == used(f"input=5,output={count}")
+    assert call.path.read_text().endswith(f"more {HOLD.hex()} 2 counted\n")
+
+
+async def test_counted_output_keeps_its_label_in_an_adopted_journal(call, worker):
+    for count in (1, 3):
+        after_crash(call, chunk_of(count))
+    (orphan := worker.directory / "orphan").write_text(call.path.read_text())
+    worker.holds.journal.adopt(orphan)
+    assert worker.journaled[HOLD].used == used("input=5,output=3")
+
+
+async def test_counted_output_does_not_make_an_estimate_exact(call):
+    call.hold.record(used("input=5,output=1", CaptureSource.GATEWAY_COUNTED))
+    call.hold.record_more(2, is_counted=True)
+    assert after_restart(call).used == used("input=5,output=3", CaptureSource.GATEWAY_COUNTED)
+
+
+async def test_a_free_call_streams_without_a_journal(call):
+    call.paid.hold = NoHold()
+    for count in (1, 2, None):
+        assert after_crash(call, chunk_of(count)).used is None
+
+
+async def test_the_tracker_keeps_no_copy_of_a_large_usage(call):
+    call.read(chunk_of(1, speed="x" * 100_000))
+    assert size_of(vars(call.tracker)) < 10_000
 
 
 async def test_a_deeply_nested_usage_takes_the_general_path(call):
