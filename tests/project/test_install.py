@@ -201,7 +201,15 @@ def test_dev_command_serves_a_paid_response(place: Place) -> None:
 def test_a_cluster_starts_and_its_first_payment_is_proved(place: Place) -> None:
     started = place.run("tallystick", "cluster", "up")
     lines = re.findall(r"^  (tallystick .*)$", started, re.MULTILINE)
-    assert lines
+    assert lines == ["tallystick principal new bank acme shop"]
+    lines += [
+        "tallystick unit new USD --issuer bank",
+        "tallystick account open acme shop --unit USD",
+        "tallystick issue acme.usd 100 USD",
+        "tallystick transfer acme.usd shop.usd 12.50 USD",
+        "tallystick receipt acme.usd 8",
+        "tallystick verify 8.tlog-proof",
+    ]
     said = [place.run(*shlex.split(line)) for line in lines]
     assert said[-1].splitlines()[-1] == "Verified."
 

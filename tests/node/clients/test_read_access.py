@@ -583,7 +583,7 @@ async def test_operator_actions_are_listed_for_operators_and_auditors(
 async def test_auditor_read_fails_when_audit_log_is_unwritable(
     world: PartiesNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(world.node.audit_log, "_has_room", lambda: False)
+    monkeypatch.setattr(world.node.audit_log, "_has_room", lambda _queued_bytes: False)
     with pytest.raises(Refused, match="try another node") as caught:
         await world.accounts(world.auditor, world.alice.account)
     assert caught.value.code is grpc.StatusCode.UNAVAILABLE
