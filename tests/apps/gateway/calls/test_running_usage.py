@@ -232,6 +232,12 @@ async def test_a_running_usage_is_parsed_and_journaled_in_full_only_once(call):
     assert call.path.read_text().endswith(f"more {HOLD.hex()} 4 counted\n")
 
 
+async def test_a_stream_without_usage_is_journaled_in_full_only_once(call):
+    for _ in range(3):
+        after_crash(call, chunk_of())
+    assert call.path.read_text().count("used ") == 1
+
+
 async def test_output_is_labeled_as_an_estimate_until_the_server_has_counted_it(call):
     estimate = CaptureSource.GATEWAY_COUNTED
     for chunks, expected in (
