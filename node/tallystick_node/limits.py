@@ -441,6 +441,9 @@ MAX_PAGE_EPOCHS: Final = 8
 MAX_PAGE_COMPARED: Final = 1 << 18
 # Concurrent history searches. Further ones wait.
 HISTORY_READERS: Final = 2
+# A thread goes on to further waiting pages for this long, and then returns them together. The trip
+# to a thread and back costs about twice as much as building a cached page.
+PAGE_BATCH_S: Final = 0.002
 # Concurrent envelope lookups. Further ones wait.
 ENVELOPE_READERS: Final = 2
 # Verified blocks that readers share, and what the objects of one block take besides its bytes.

@@ -175,7 +175,7 @@ class HistoryReads:
         self._store = store
         self._history = history
         self._blocks = blocks
-        self._turns = FairThreadPool(HISTORY_READERS, "history-reads")
+        self._turns = FairThreadPool(HISTORY_READERS, "history-reads", batch_clock_s=monotonic_s)
         self._key_row = lru_cache(CACHED_READERS)(partial(kernel.row, Table.KEY))
         self._opened_at = lru_cache(ACCOUNT_STARTS_KEPT)(self._find_opening)
 

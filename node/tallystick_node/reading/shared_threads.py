@@ -3,6 +3,11 @@
 Reading the log takes milliseconds, so it runs on a few threads. Parties are served round-robin
 (`FairQueue`), so one that sends a thousand requests delays only itself.
 
+In a pool with batches, a thread that finishes a job takes the next one in turn, until
+`PAGE_BATCH_S` has passed or a job fails. The results then return to the event loop together. A job
+joins a batch only when it starts. So a slow job delays only the results of the jobs just before it,
+by its own duration, and waiting jobs go to the other threads.
+
 A job that needs the archive is repeated on other threads, so that it delays only similar jobs.
 
 A party is a principal, or the host of an unauthenticated caller.
@@ -10,6 +15,7 @@ A party is a principal, or the host of an unauthenticated caller.
 
 import asyncio
 import math
+import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
@@ -19,7 +25,7 @@ from typing import Any, NamedTuple, TypeVar
 from tallystick_node.archive_jobs import DAEMON_THREADS, ArchiveJob
 from tallystick_node.errors import ArchiveBusyError, ArchiveNeededError, ArchiveUnavailableError
 from tallystick_node.fair_queue import FairQueue
-from tallystick_node.limits import ARCHIVE_READERS, ARCHIVE_WAIT_S
+from tallystick_node.limits import ARCHIVE_READERS, ARCHIVE_WAIT_S, PAGE_BATCH_S
 
 _Answer = TypeVar("_Answer")
 
@@ -30,8 +36,11 @@ class FairThreadPool:
     Use only on the event loop.
     """
 
-    def __init__(self, threads: int, name: str) -> None:
-        self._local = _Threads(ThreadPoolExecutor(threads, name), threads)
+    def __init__(
+        self, threads: int, name: str, *, batch_clock_s: Callable[[], float] | None = None
+    ) -> None:
+        """Creates a pool. With a monotonic `batch_clock_s`, it runs waiting jobs in batches."""
+        self._local = _Threads(ThreadPoolExecutor(threads, name), threads, batch_clock_s)
         self._archive = _Threads(DAEMON_THREADS, ARCHIVE_READERS)
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
@@ -94,11 +103,15 @@ class _Job(NamedTuple):
 
 
 class _Threads:
-    def __init__(self, executor: Executor, count: int) -> None:
+    def __init__(
+        self, executor: Executor, count: int, batch_clock_s: Callable[[], float] | None = None
+    ) -> None:
         self._executor = executor
         self._count = count
-        self._running: set[asyncio.Future[Any]] = set()
+        self._batch_clock_s = batch_clock_s
+        self._running: set[asyncio.Future[Any]] = set()  # the first job of each batch
         self._queue: FairQueue[_Job] = FairQueue(1)
+        self._queue_lock = threading.Lock()  # the threads take jobs too
         self._succeeded_s = -math.inf  # when a job last returned a result
 
     def has_succeeded_within(self, seconds: float) -> bool:
@@ -116,36 +129,57 @@ class _Threads:
         on_start: Callable[[], None] = lambda: None,
     ) -> _Answer:
         future: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
-        self._queue.push(party, _Job(work, future, on_start), 1)
-        self._start_next_job()
+        with self._queue_lock:
+            self._queue.push(party, _Job(work, future, on_start), 1)
+        self._start_batches()
         return await future
 
     def close(self) -> None:
-        for job in self._queue.drain():
+        with self._queue_lock:
+            waiting = self._queue.drain()
+        for job in waiting:
             job.result.cancel()
         self._executor.shutdown(wait=True, cancel_futures=True)
 
-    def _start_next_job(self) -> None:
-        while (
-            len(self._running) < self._count and (found := self._queue.pop_fitting(1)) is not None
-        ):
-            work, future, on_start = found[1]
-            if not future.done():  # otherwise the caller was cancelled
-                on_start()
-                self._running.add(future)
-                task = asyncio.get_running_loop().run_in_executor(self._executor, work)
-                task.add_done_callback(partial(self._on_job_done, future))
+    def _next_job(self) -> _Job | None:
+        with self._queue_lock:
+            while (found := self._queue.pop_fitting(1)) is not None:
+                if not found[1].result.done():  # otherwise the caller was cancelled
+                    return found[1]
+        return None
 
-    def _on_job_done(self, future: "asyncio.Future[Any]", task: "asyncio.Future[Any]") -> None:
-        self._running.remove(future)
-        error = None if task.cancelled() else task.exception()
-        if future.done():
-            pass
-        elif task.cancelled():
-            future.cancel()
-        elif error is not None:
-            future.set_exception(error)
-        else:
-            self._succeeded_s = asyncio.get_running_loop().time()
-            future.set_result(task.result())
-        self._start_next_job()
+    def _start_batches(self) -> None:
+        while len(self._running) < self._count and (job := self._next_job()) is not None:
+            job.on_start()  # only pools without batches use it
+            self._running.add(job.result)
+            jobs, answers = [job], list[object]()
+            work = partial(self._run_batch, jobs, answers)
+            task = asyncio.get_running_loop().run_in_executor(self._executor, work)
+            task.add_done_callback(partial(self._on_batch_done, jobs, answers))
+
+    def _run_batch(self, jobs: list[_Job], answers: list[object]) -> None:
+        """Runs the one job in `jobs` and further waiting ones, and extends both lists.
+
+        An exception belongs to the last job.
+        """
+        clock_s = self._batch_clock_s
+        until_s = clock_s() + PAGE_BATCH_S if clock_s else 0
+        answers.append(jobs[0].work())
+        while clock_s and clock_s() < until_s and (job := self._next_job()) is not None:
+            jobs.append(job)
+            answers.append(job.work())
+
+    def _on_batch_done(
+        self, jobs: list[_Job], answers: list[object], task: "asyncio.Future[None]"
+    ) -> None:
+        self._running.remove(jobs[0].result)
+        for job, answer in zip(jobs, answers, strict=False):
+            if not job.result.done():
+                self._succeeded_s = asyncio.get_running_loop().time()
+                job.result.set_result(answer)
+        last = jobs[-1].result
+        if task.cancelled():
+            last.cancel()
+        elif (error := task.exception()) is not None and not last.done():
+            last.set_exception(error)
+        self._start_batches()

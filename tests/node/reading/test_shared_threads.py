@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import threading
 import time
+from functools import partial
 from typing import cast
 from unittest.mock import MagicMock
 
@@ -20,9 +21,12 @@ from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests
 from tallystick_proto.v1 import ledger_pb2 as pb
 
+WITH_AND_WITHOUT_BATCHES = pytest.mark.parametrize("clock_s", [None, lambda: 0.0])
 
-async def test_shared_thread_schedules_callers_fairly() -> None:
-    turns, order, gate = FairThreadPool(1, "test"), [], threading.Event()
+
+@WITH_AND_WITHOUT_BATCHES
+async def test_shared_thread_schedules_callers_fairly(clock_s) -> None:
+    turns, order, gate = FairThreadPool(1, "test", batch_clock_s=clock_s), [], threading.Event()
     first = asyncio.create_task(turns.run("greedy", gate.wait))
     await asyncio.sleep(0)
     greedy = [turns.run("greedy", lambda n=n: order.append(f"greedy {n}")) for n in range(5)]
@@ -38,8 +42,9 @@ async def test_shared_thread_schedules_callers_fairly() -> None:
     turns.close()
 
 
-async def test_cancelled_callers_job_is_skipped() -> None:
-    turns, done, gate = FairThreadPool(1, "test"), [], threading.Event()
+@WITH_AND_WITHOUT_BATCHES
+async def test_cancelled_callers_job_is_skipped(clock_s) -> None:
+    turns, done, gate = FairThreadPool(1, "test", batch_clock_s=clock_s), [], threading.Event()
     first = asyncio.create_task(turns.run("a", gate.wait))
     second = asyncio.create_task(turns.run("a", lambda: done.append("in vain")))
     await asyncio.sleep(0)
@@ -50,6 +55,116 @@ async def test_cancelled_callers_job_is_skipped() -> None:
     await turns.run("a", lambda: done.append("wanted"))
     assert done == ["wanted"]
     turns.close()
+
+
+class Batches:
+    """A pool whose clock only its jobs move, and whose threads run only when the test says so."""
+
+    def __init__(self, monkeypatch, threads=1, *, has_batches=True):
+        self.now_s, self.ran, self.tasks, self._handed_over = 100.0, [], {}, []
+        clock_s = (lambda: self.now_s) if has_batches else None
+        self.pool = FairThreadPool(threads, "test", batch_clock_s=clock_s)
+        monkeypatch.setattr(asyncio.get_running_loop(), "run_in_executor", self._hand_over)
+
+    def _hand_over(self, _, work):
+        self._handed_over.append((work, future := asyncio.get_running_loop().create_future()))
+        return future
+
+    async def add(self, names, takes_ms=0.0, then=lambda: None):
+        """Queues a job for each name, whose first letter is its party."""
+
+        def work(name):
+            self.ran.append(name)
+            self.now_s += takes_ms / 1000
+            then()
+            return name
+
+        for name in names.split():
+            self.tasks[name] = asyncio.create_task(self.pool.run(name[0], partial(work, name)))
+        await asyncio.sleep(0)
+
+    async def run_next(self):
+        """Runs what a thread was given, and returns the names of the jobs that it took."""
+        (work, future), first = self._handed_over.pop(0), len(self.ran)
+        try:
+            future.set_result(work())
+        except ArithmeticError as error:
+            future.set_exception(error)
+        for _ in range(3):
+            await asyncio.sleep(0)
+        return " ".join(self.ran[first:])
+
+    @property
+    def answered(self):
+        done = (x for x in self.tasks.values() if x.done() and not x.cancelled())
+        return " ".join(sorted(x.result() for x in done if not x.exception()))
+
+
+async def test_a_batch_takes_the_parties_in_turn_and_ends_after_two_milliseconds(monkeypatch):
+    batches = Batches(monkeypatch)
+    await batches.add("a1 a2 a3 a4 a5 a6 a7 b1 b2 c1", takes_ms=0.45)
+    assert await batches.run_next() == "a1 a2 b1 c1 a3"
+    assert batches.answered == "a1 a2 a3 b1 c1"
+    await batches.add("d1", takes_ms=0.45)  # its turn comes in the next round
+    assert await batches.run_next() == "b2 a4 a5 d1 a6"
+    assert await batches.run_next() == "a7"
+    assert all(task.result() == name for name, task in batches.tasks.items())
+
+
+async def test_a_pool_without_batches_returns_each_result_at_once(monkeypatch):
+    batches = Batches(monkeypatch, has_batches=False)
+    await batches.add("a1 b1 c1")
+    assert (await batches.run_next(), batches.answered) == ("a1", "a1")
+
+
+async def test_a_slow_job_ends_its_batch_and_the_other_thread_takes_the_rest(monkeypatch):
+    batches = Batches(monkeypatch, threads=2)
+    await batches.add("a1 b1")
+    await batches.add("c1", takes_ms=500)
+    await batches.add("d1 e1")
+    assert [await batches.run_next() for _ in range(3)] == ["a1 c1", "b1 e1", "d1"]
+
+
+async def test_an_error_ends_a_batch_and_reaches_only_its_own_caller(monkeypatch):
+    batches = Batches(monkeypatch)
+    await batches.add("a1 b1")
+    await batches.add("c1", then=lambda: 1 // 0)
+    await batches.add("d1")
+    assert [await batches.run_next() for _ in range(2)] == ["a1 b1 c1", "d1"]
+    assert batches.answered == "a1 b1 d1"
+    assert isinstance(batches.tasks["c1"].exception(), ZeroDivisionError)
+
+
+async def test_a_caller_that_leaves_during_a_batch_does_not_affect_the_others(monkeypatch):
+    batches = Batches(monkeypatch)
+    await batches.add("a1")
+    await batches.add("b1", then=lambda: [batches.tasks[x].cancel() for x in ("a1", "c1")])
+    await batches.add("c1 d1")
+    assert (await batches.run_next(), batches.answered) == ("a1 b1 d1", "b1 d1")
+
+
+async def test_closing_ends_a_batch_after_its_running_job(monkeypatch):
+    batches = Batches(monkeypatch)
+    await batches.add("a1", then=batches.pool.close)
+    await batches.add("b1")
+    assert (await batches.run_next(), batches.answered) == ("a1", "a1")
+    assert batches.tasks["b1"].cancelled()
+
+
+async def test_real_threads_run_each_job_once_and_never_on_the_event_loop():
+    pool, ran = FairThreadPool(2, "test", batch_clock_s=time.monotonic), []
+
+    def work(number):
+        ran.append((number, threading.current_thread() is threading.main_thread()))
+        return number
+
+    async def client(first):
+        return [await pool.run(first % 7, partial(work, first + x)) for x in range(20)]
+
+    answers = await asyncio.gather(*map(client, range(0, 1_000, 20)))
+    pool.close()
+    assert [x for each in answers for x in each] == [*range(1_000)]
+    assert sorted(ran) == [(number, False) for number in range(1_000)]
 
 
 def read_old_log() -> str:
