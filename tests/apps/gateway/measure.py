@@ -1,6 +1,7 @@
 """Measures the gateway's cost per call, its memory, and how both grow with API keys and models.
 
     python -m tests.apps.gateway.measure proxy      # processor time, beside Caddy
+    python -m tests.apps.gateway.measure chunks     # the same for each chunk, on a busy worker
     python -m tests.apps.gateway.measure streams    # memory with 1,000 open streams, beside Caddy
     python -m tests.apps.gateway.measure cost       # providers, workers, and the options of --help
     python -m tests.apps.gateway.measure growth     # many API keys and models
@@ -63,11 +64,14 @@ class Shape:
     chunks: int = 1
     pause_s: float = 0
     callers: int = CALLERS
+    has_running_usage: bool = True
 
 
 ONE_CHUNK = Shape("Hello!")
 PACED = Shape("Paced!", chunks=100, pause_s=0.04, callers=100)
 SLOW = Shape("Slow!", chunks=20, pause_s=1)
+BUSY = Shape("Busy!", chunks=120, pause_s=0.025, callers=200)
+BUSY_WITH_FINAL_USAGE = replace(BUSY, prompt="Final!", has_running_usage=False)
 
 
 @dataclass
@@ -159,6 +163,26 @@ class Server:
             "slowest ms": 1000 * max(latencies),
             "MB": self.resident_mb,
         }
+
+    async def relay_chunks(self, shape: Shape) -> Figures:
+        """Runs one stream for each caller. Only the middle counts, without the cost of a call."""
+        total, received, marks = shape.callers * shape.chunks, 0, []
+
+        async def caller() -> None:
+            nonlocal received
+            await asyncio.sleep(random.uniform(0, 4 * shape.pause_s))
+            response, body = await self._call(session, random.choice(self.keys), shape), bytearray()
+            async for data in response.content.iter_any():
+                body += data
+                received += data.count(b"data:")
+                if len(marks) < 2 and received >= total * (0.2, 0.8)[len(marks)]:
+                    marks.append((received, self.processor_s, time.monotonic()))
+            require_complete(body)
+
+        async with self._session() as session:
+            await asyncio.gather(*(caller() for _ in range(shape.callers)))
+        chunks, used_s, elapsed_s = (last - first for first, last in zip(*marks, strict=True))
+        return {"processor µs": 1e6 * used_s / chunks, "chunks/s": chunks / elapsed_s}
 
     async def hold_streams(self) -> Figures:
         """Returns the memory of a new process after a warm-up, and with `OPEN_STREAMS` open."""
@@ -330,26 +354,32 @@ def bearer(key: str) -> dict[str, str]:
 
 
 async def read_to_end(response: aiohttp.ClientResponse) -> None:
-    body = await response.read()
+    require_complete(await response.read())
+
+
+def require_complete(body: bytes) -> None:
     assert body.endswith(DONE), body
     assert b'"error"' not in body, body
 
 
 def events_of(shape: Shape) -> list[bytes]:
-    """Returns a response's chunks. Each has one token, and the usage so far."""
+    """Returns a response's chunks. Each has one token, and the usage so far if it is running."""
     events = []
     for count in range(1, shape.chunks + 1):
         delta = {"content": "Hi"} | ({"role": "assistant"} if count == 1 else {})
         reason = "stop" if count == shape.chunks else None
         usage = {"prompt_tokens": 5, "completion_tokens": count, "total_tokens": 5 + count}
-        chunk = {"choices": [{"index": 0, "delta": delta, "finish_reason": reason}], "usage": usage}
+        chunk = {"choices": [{"index": 0, "delta": delta, "finish_reason": reason}]}
+        chunk |= {"usage": usage} if shape.has_running_usage or reason else {}
         events.append(f"data: {json.dumps(HEAD | chunk)}\n\n".encode())
     return [*events[:-1], events[-1] + DONE]
 
 
 async def start_model_server() -> str:
     """Starts a server that responds in the shape that the prompt selects, and returns its URL."""
-    events = {shape: events_of(shape) for shape in (ONE_CHUNK, PACED, SLOW)}
+    events = {
+        shape: events_of(shape) for shape in (ONE_CHUNK, PACED, SLOW, BUSY, BUSY_WITH_FINAL_USAGE)
+    }
 
     async def complete(request: web.BaseRequest) -> web.StreamResponse:
         body = await request.read()
@@ -419,6 +449,15 @@ async def proxy(market: Market, options: argparse.Namespace) -> None:
         await compare(servers, options.rounds, title, run)
 
 
+async def chunks(market: Market, options: argparse.Namespace) -> None:
+    servers = await beside_caddy(market)
+    for server in servers.values():
+        await server.restart()
+        await server.load(1)  # warm-up
+    for title, shape in (("Usage at the end", BUSY_WITH_FINAL_USAGE), ("Running usage", BUSY)):
+        await compare(servers, options.rounds, title, partial(Server.relay_chunks, shape=shape))
+
+
 async def streams(market: Market, options: argparse.Namespace) -> None:
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # two for each stream
@@ -480,14 +519,14 @@ def main(options: argparse.Namespace) -> None:
             hub = market.gateway("hub", models=0)
             other = market.gateway("other", models=0) if options.part == "recount" else hub
         parts = {"proxy": proxy, "streams": streams, "growth": growth, "budgets": budgets}
-        parts["recount"] = partial(recount, hubs=[hub, other])
+        parts |= {"chunks": chunks, "recount": partial(recount, hubs=[hub, other])}
         runner.run((parts | {"cost": partial(cost, hub=hub)})[options.part](market, options))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument(
-        "part", choices=("proxy", "streams", "cost", "growth", "recount", "budgets")
+        "part", choices=("proxy", "chunks", "streams", "cost", "growth", "recount", "budgets")
     )
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2, help="Minimum length of one turn.")
