@@ -444,6 +444,9 @@ HISTORY_READERS: Final = 2
 # A thread goes on to further waiting pages for this long, and then returns them together. The trip
 # to a thread and back costs about twice as much as building a cached page.
 PAGE_BATCH_S: Final = 0.002
+# No batches are made for this long after the log has grown. The event loop sends a batch's
+# responses in one go, so busy readers would double the latency of payments.
+PAGE_BATCH_PAUSE_S: Final = 0.1
 # Concurrent envelope lookups. Further ones wait.
 ENVELOPE_READERS: Final = 2
 # Verified blocks that readers share, and what the objects of one block take besides its bytes.

@@ -45,7 +45,7 @@ from tallystick_node.limits import (
     MAX_SEARCHED_HOLDS,
 )
 from tallystick_node.reading.block_cache import BlockCache
-from tallystick_node.reading.shared_threads import FairThreadPool
+from tallystick_node.reading.shared_threads import Batching, FairThreadPool
 from tallystick_node.storage import Store
 from tallystick_node.storage.old_log import SearchPausedError
 
@@ -175,7 +175,8 @@ class HistoryReads:
         self._store = store
         self._history = history
         self._blocks = blocks
-        self._turns = FairThreadPool(HISTORY_READERS, "history-reads", batch_clock_s=monotonic_s)
+        batching = Batching(monotonic_s, lambda: store.last_index)
+        self._turns = FairThreadPool(HISTORY_READERS, "history-reads", batching)
         self._key_row = lru_cache(CACHED_READERS)(partial(kernel.row, Table.KEY))
         self._opened_at = lru_cache(ACCOUNT_STARTS_KEPT)(self._find_opening)
 

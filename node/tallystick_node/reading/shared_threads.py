@@ -3,10 +3,10 @@
 Reading the log takes milliseconds, so it runs on a few threads. Parties are served round-robin
 (`FairQueue`), so one that sends a thousand requests delays only itself.
 
-In a pool with batches, a thread that finishes a job takes the next one in turn, until
-`PAGE_BATCH_S` has passed or a job fails. The results then return to the event loop together. A job
-joins a batch only when it starts. So a slow job delays only the results of the jobs just before it,
-by its own duration, and waiting jobs go to the other threads.
+In a pool with `Batching`, a thread that finishes a job takes the next one in turn, until the batch
+must end or a job fails. The results then return to the event loop together. A job joins a batch
+only when it starts. So a slow job delays only the results of the jobs just before it, by its own
+duration, and waiting jobs go to the other threads.
 
 A job that needs the archive is repeated on other threads, so that it delays only similar jobs.
 
@@ -25,9 +25,29 @@ from typing import Any, NamedTuple, TypeVar
 from tallystick_node.archive_jobs import DAEMON_THREADS, ArchiveJob
 from tallystick_node.errors import ArchiveBusyError, ArchiveNeededError, ArchiveUnavailableError
 from tallystick_node.fair_queue import FairQueue
-from tallystick_node.limits import ARCHIVE_READERS, ARCHIVE_WAIT_S, PAGE_BATCH_S
+from tallystick_node.limits import ARCHIVE_READERS, ARCHIVE_WAIT_S, PAGE_BATCH_PAUSE_S, PAGE_BATCH_S
 
 _Answer = TypeVar("_Answer")
+
+
+class Batching:
+    """Decides when a batch ends: after `PAGE_BATCH_S`, or at once while payments arrive.
+
+    `log_index` returns the index of the log's last entry. Threads share this object without a lock,
+    because a race changes only the length of a batch.
+    """
+
+    def __init__(self, monotonic_s: Callable[[], float], log_index: Callable[[], int]) -> None:
+        self.monotonic_s = monotonic_s
+        self._log_index = log_index
+        self._seen_index = log_index()
+        self._paused_until_s = -math.inf
+
+    def may_continue(self, started_s: float) -> bool:
+        now_s, index = self.monotonic_s(), self._log_index()
+        if index != self._seen_index:
+            self._seen_index, self._paused_until_s = index, now_s + PAGE_BATCH_PAUSE_S
+        return self._paused_until_s <= now_s < started_s + PAGE_BATCH_S
 
 
 class FairThreadPool:
@@ -36,11 +56,8 @@ class FairThreadPool:
     Use only on the event loop.
     """
 
-    def __init__(
-        self, threads: int, name: str, *, batch_clock_s: Callable[[], float] | None = None
-    ) -> None:
-        """Creates a pool. With a monotonic `batch_clock_s`, it runs waiting jobs in batches."""
-        self._local = _Threads(ThreadPoolExecutor(threads, name), threads, batch_clock_s)
+    def __init__(self, threads: int, name: str, batching: Batching | None = None) -> None:
+        self._local = _Threads(ThreadPoolExecutor(threads, name), threads, batching)
         self._archive = _Threads(DAEMON_THREADS, ARCHIVE_READERS)
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
@@ -103,12 +120,10 @@ class _Job(NamedTuple):
 
 
 class _Threads:
-    def __init__(
-        self, executor: Executor, count: int, batch_clock_s: Callable[[], float] | None = None
-    ) -> None:
+    def __init__(self, executor: Executor, count: int, batching: Batching | None = None) -> None:
         self._executor = executor
         self._count = count
-        self._batch_clock_s = batch_clock_s
+        self._batching = batching
         self._running: set[asyncio.Future[Any]] = set()  # the first job of each batch
         self._queue: FairQueue[_Job] = FairQueue(1)
         self._queue_lock = threading.Lock()  # the threads take jobs too
@@ -162,10 +177,12 @@ class _Threads:
 
         An exception belongs to the last job.
         """
-        clock_s = self._batch_clock_s
-        until_s = clock_s() + PAGE_BATCH_S if clock_s else 0
+        batching = self._batching
+        started_s = batching.monotonic_s() if batching else 0
         answers.append(jobs[0].work())
-        while clock_s and clock_s() < until_s and (job := self._next_job()) is not None:
+        while (
+            batching and batching.may_continue(started_s) and (job := self._next_job()) is not None
+        ):
             jobs.append(job)
             answers.append(job.work())
 

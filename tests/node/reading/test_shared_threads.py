@@ -17,16 +17,16 @@ from tallystick_node.archive_jobs import may_wait
 from tallystick_node.consensus.alarms import Alarms
 from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError
 from tallystick_node.reading import state_digest
-from tallystick_node.reading.shared_threads import FairThreadPool
+from tallystick_node.reading.shared_threads import Batching, FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-WITH_AND_WITHOUT_BATCHES = pytest.mark.parametrize("clock_s", [None, lambda: 0.0])
+WITH_AND_WITHOUT_BATCHES = pytest.mark.parametrize("batching", [None, Batching(float, int)])
 
 
 @WITH_AND_WITHOUT_BATCHES
-async def test_shared_thread_schedules_callers_fairly(clock_s) -> None:
-    turns, order, gate = FairThreadPool(1, "test", batch_clock_s=clock_s), [], threading.Event()
+async def test_shared_thread_schedules_callers_fairly(batching) -> None:
+    turns, order, gate = FairThreadPool(1, "test", batching), [], threading.Event()
     first = asyncio.create_task(turns.run("greedy", gate.wait))
     await asyncio.sleep(0)
     greedy = [turns.run("greedy", lambda n=n: order.append(f"greedy {n}")) for n in range(5)]
@@ -43,8 +43,8 @@ async def test_shared_thread_schedules_callers_fairly(clock_s) -> None:
 
 
 @WITH_AND_WITHOUT_BATCHES
-async def test_cancelled_callers_job_is_skipped(clock_s) -> None:
-    turns, done, gate = FairThreadPool(1, "test", batch_clock_s=clock_s), [], threading.Event()
+async def test_cancelled_callers_job_is_skipped(batching) -> None:
+    turns, done, gate = FairThreadPool(1, "test", batching), [], threading.Event()
     first = asyncio.create_task(turns.run("a", gate.wait))
     second = asyncio.create_task(turns.run("a", lambda: done.append("in vain")))
     await asyncio.sleep(0)
@@ -62,8 +62,9 @@ class Batches:
 
     def __init__(self, monkeypatch, threads=1, *, has_batches=True):
         self.now_s, self.ran, self.tasks, self._handed_over = 100.0, [], {}, []
-        clock_s = (lambda: self.now_s) if has_batches else None
-        self.pool = FairThreadPool(threads, "test", batch_clock_s=clock_s)
+        self.log_index = 7
+        batching = Batching(lambda: self.now_s, lambda: self.log_index)
+        self.pool = FairThreadPool(threads, "test", batching if has_batches else None)
         monkeypatch.setattr(asyncio.get_running_loop(), "run_in_executor", self._hand_over)
 
     def _hand_over(self, _, work):
@@ -111,6 +112,20 @@ async def test_a_batch_takes_the_parties_in_turn_and_ends_after_two_milliseconds
     assert all(task.result() == name for name, task in batches.tasks.items())
 
 
+async def test_a_new_log_entry_ends_the_batch_and_pauses_batches_for_a_tenth_of_a_second(
+    monkeypatch,
+):
+    batches = Batches(monkeypatch)
+    await batches.add("a1")
+    await batches.add("b1", then=lambda: setattr(batches, "log_index", 8))
+    await batches.add("c1 d1 e1 f1")
+    assert await batches.run_next() == "a1 b1"
+    batches.now_s += 0.099
+    assert await batches.run_next() == "c1"
+    batches.now_s += 0.002
+    assert await batches.run_next() == "d1 e1 f1"
+
+
 async def test_a_pool_without_batches_returns_each_result_at_once(monkeypatch):
     batches = Batches(monkeypatch, has_batches=False)
     await batches.add("a1 b1 c1")
@@ -152,7 +167,7 @@ async def test_closing_ends_a_batch_after_its_running_job(monkeypatch):
 
 
 async def test_real_threads_run_each_job_once_and_never_on_the_event_loop():
-    pool, ran = FairThreadPool(2, "test", batch_clock_s=time.monotonic), []
+    pool, ran = FairThreadPool(2, "test", Batching(time.monotonic, int)), []
 
     def work(number):
         ran.append((number, threading.current_thread() is threading.main_thread()))
