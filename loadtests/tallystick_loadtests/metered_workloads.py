@@ -1,10 +1,11 @@
-"""Generates the messages for the `vouchers`, `holds` and `usage` benchmark profiles.
+"""Generates the messages for the `vouchers`, `holds`, `usage` and `unbatched` benchmark profiles.
 
 | message | contents |
 |---|---|
 | vouchers | one payee's envelope of 8,190 VOUCHERs, each also signed by its channel's key |
 | holds | 4,094 RESERVEs signed by a payer, and their final CAPTUREs signed by the payee |
 | usage | 2,730 METERs of one payer, with trace requests priced by a payee's rate card |
+| unbatched | one consumer's hold, or the provider's priced capture of it |
 
 Vouchers are cumulative, but messages are signed in parallel processes. Each voucher message is
 therefore derived from its number alone: the payees rotate, and a channel's voucher n is for between
@@ -21,7 +22,7 @@ from typing import Final
 from tallystick_cluster.funded_principals import Offers, Population, fresh_id, sign_envelope
 from tallystick_demo.data import TRACE_ROWS, load_usage
 from tallystick_ledger.encoding.bulk import captures, reserves, vouchers
-from tallystick_ledger.ids import CardId, ChannelId, NameId
+from tallystick_ledger.ids import CardId, ChannelId, HoldId, NameId, TimestampNs
 from tallystick_ledger.limits import (
     COMMITMENT_BYTES,
     ID_BYTES,
@@ -29,7 +30,7 @@ from tallystick_ledger.limits import (
     NONCE_BYTES,
     SEED_BYTES,
 )
-from tallystick_ledger.records import CaptureSource, Meter, ServedUsage
+from tallystick_ledger.records import Capture, CaptureSource, CardTerms, Meter, Reserve, ServedUsage
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.signing.vouchers import sign_voucher
 from tallystick_loadtests.profiles import HELD_RECORDS, METER_RECORDS, PAYEES
@@ -38,6 +39,7 @@ from tallystick_loadtests.rate_card_setup import INPUT_PRICE, OUTPUT_PRICE
 MAX_STEP: Final = 1_000
 HOLDS_PER_MESSAGE: Final = HELD_RECORDS // 2
 MAX_HELD: Final = 2_000
+CALLS_PER_JOB: Final = 2_000
 _HOLD_LIFE_NS: Final = 3_600_000_000_000
 
 
@@ -127,6 +129,35 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
         for tokens_in, tokens_out in generator.choices(_trace(), k=MAX_RECORDS // METER_RECORDS)
     )
     return [sign_envelope(population.ledger_id, SigningKey(payer.seed), fresh_id(), records)]
+
+
+def call_messages(seed: int, population: Population, count: int = CALLS_PER_JOB) -> list[bytes]:
+    """Returns two messages for each of `count` calls from the trace: its hold, then its capture.
+
+    The last party is the provider.
+
+    Raises:
+        ValueError: The population has no rate card.
+    """
+    offers = population.offers
+    if offers is None:
+        raise ValueError("the unbatched profile requires a published rate card")
+    generator = random.Random(seed)  # noqa: S311 - not a secret
+    *consumers, provider = population.parties
+    terms = CardTerms(CardId(offers.cards), NameId(offers.model))
+    expiry_ns, messages = TimestampNs(time.time_ns() + _HOLD_LIFE_NS), list[bytes]()
+    for tokens_in, tokens_out in generator.choices(_trace(), k=count):
+        consumer, cost = (
+            generator.choice(consumers),
+            INPUT_PRICE * tokens_in + OUTPUT_PRICE * tokens_out,
+        )
+        holding, billing = (each.draft(population.ledger_id) for each in (consumer, provider))
+        accounts = consumer.account_ids[0], provider.account_ids[0]
+        hold = HoldId(holding.add_creating(Reserve(*accounts, 2 * cost, expiry_ns, terms=terms)))
+        usage = build_usage(offers, tokens_in, tokens_out)
+        billing.add(Capture(hold, cost, CaptureSource.PROVIDER_REPORTED, final=True, usage=usage))
+        messages += holding.seal().envelope, billing.seal().envelope
+    return messages
 
 
 @cache

@@ -23,6 +23,7 @@ HELD_RECORDS: Final = (MAX_ENVELOPE_BYTES - 2 * ENVELOPE_PREFIX_BYTES) // (2 * R
 # A METER of two meters takes a head and two CONTs.
 METER_RECORDS: Final = 3
 CLIENT_COUNT: Final = 64
+UNBATCHED_CLIENTS: Final = 128
 CONSUMERS: Final = 10_000
 # The records in a page of history.
 PAGE_RECORDS: Final = 100
@@ -48,6 +49,7 @@ class Profile(StrEnum):
     WATCHES = "watches"
     METERED = "metered"
     MANDATES = "mandates"
+    UNBATCHED = "unbatched"
 
 
 # The same load over the SDK's direct connections, gRPC streams and unary gRPC calls, and
@@ -58,8 +60,8 @@ CLIENT_PROFILES: Final = (
     Profile.CLIENTS_UNARY,
     Profile.WATCHES,
 )
-# These count a whole call through the SDK.
-CALL_PROFILES: Final = (Profile.METERED, Profile.MANDATES)
+# These count a whole call: a hold and its priced capture.
+CALL_PROFILES: Final = (Profile.METERED, Profile.MANDATES, Profile.UNBATCHED)
 # These count a read where the others count a transfer.
 READ_PROFILES: Final = (Profile.BALANCES, Profile.HISTORY)
 
@@ -71,7 +73,7 @@ class Shape:
     Attributes:
         parties: Number of principals. All pay, except the last `PAYEES` in the vouchers, holds and
             usage profiles, the last `WATCHERS` in the watches profile, and the provider in the
-            metered and mandates profiles.
+            `CALL_PROFILES`.
         accounts_each: Number of accounts per principal.
         transfers_per_message: Records per message, the unit in which latency is measured.
         window: Maximum number of messages in flight in a closed loop.
@@ -114,6 +116,7 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.WATCHES: Shape(CLIENT_COUNT + WATCHERS, WATCHED_ACCOUNTS, 1, CLIENT_COUNT, 0, 12_000),
     Profile.METERED: Shape(CONSUMERS + 1, 1, 1, 64, 512, 0, 1),
     Profile.MANDATES: Shape(CONSUMERS + 1, 1, 1, 512, 512, 0, 1),
+    Profile.UNBATCHED: Shape(CONSUMERS + 1, 1, 1, UNBATCHED_CLIENTS, 0, 24_000, 1),
 }
 
 

@@ -16,7 +16,7 @@ from tallystick_loadtests.profiles import (
     Profile,
     operation_of,
 )
-from tallystick_loadtests.resource_usage import growth
+from tallystick_loadtests.resource_usage import busiest_thread_s, growth
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.session import RawMeasurement, Session, Settings
 from tallystick_loadtests.tokens_per_day import NATIONAL_TOKENS_PER_DAY, Tokens, daily_tokens
@@ -75,6 +75,7 @@ class Report:
     phases: Phases | None = None
     leader_cpu_us_per_transfer: float | None = None
     rtt_ms: int | None = None
+    leader_thread_us_per_call: float | None = None
 
     def as_json(self) -> dict[str, object]:
         """Returns the object that `--json` prints, omitting fields that are None."""
@@ -114,9 +115,12 @@ def make_report(
     # time.
     by_all_per_s = outcome.ok_records / (outcome.elapsed_s + caught_up_s)
     cpu_s = growth(after.cpu_s, before.cpu_s)
-    leader_cpu_us = None
+    leader_cpu_us = thread_us = None
     if after.leader and after.leader == before.leader:
         leader_cpu_us = round(US_PER_S * cpu_s[after.leader] / outcome.ok_records, 2)
+        thread_s = busiest_thread_s(after.leader_threads_s, before.leader_threads_s)
+        if profile is Profile.UNBATCHED and thread_s:
+            thread_us = round(US_PER_S * thread_s / outcome.ok_records, 2)
     return Report(
         profile=str(profile),
         nodes=settings.nodes,
@@ -145,6 +149,7 @@ def make_report(
         phases=step.phases if settings.with_phases else None,
         leader_cpu_us_per_transfer=leader_cpu_us,
         rtt_ms=settings.rtt_ms or None,
+        leader_thread_us_per_call=thread_us,
     )
 
 

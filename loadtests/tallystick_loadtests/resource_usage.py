@@ -1,6 +1,6 @@
 """Samples the resource use of the client and the nodes."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -32,6 +32,7 @@ class Usage:
         rss_mib: Resident memory, by process.
         disk_bytes: Disk use of node 1, excluding its reserved free space.
         leader: The leader's name, or empty if there is none.
+        leader_threads_s: The CPU time of each of the leader's threads so far, by thread id.
     """
 
     signatures: dict[str, int]
@@ -40,6 +41,7 @@ class Usage:
     rss_mib: dict[str, float]
     disk_bytes: int
     leader: str
+    leader_threads_s: dict[int, float] = field(default_factory=dict)
 
     @classmethod
     def of(cls, layout: ClusterLayout, client: psutil.Process | None = None) -> "Usage":
@@ -50,7 +52,7 @@ class Usage:
         process = psutil.Process() if client is None else client
         cpu_s = {"client": cpu_seconds(process)}
         rss_mib = {"client": rounded_mib(process)}
-        signatures, syncs, leader = {}, {}, ""
+        signatures, syncs, leader, threads_s = {}, {}, "", {}
         for state in node_states(layout, timeout_s=PATIENCE_S):
             node = process_of(layout, state.raft_id)
             if state.status is None or node is None:
@@ -61,15 +63,28 @@ class Usage:
             cpu_s[name] = cpu_seconds(node)
             rss_mib[name] = rounded_mib(node)
             if state.status.role == "leader":
-                leader = name
+                leader, threads_s = name, thread_seconds(node)
         disk_bytes = directory_bytes(layout.node_directory(1))
-        return cls(signatures, syncs, cpu_s, rss_mib, disk_bytes, leader)
+        return cls(signatures, syncs, cpu_s, rss_mib, disk_bytes, leader, threads_s)
 
 
 def cpu_seconds(process: psutil.Process) -> float:
     """Returns a process's user plus system CPU time in seconds."""
     times = process.cpu_times()
     return float(times.user + times.system)
+
+
+def thread_seconds(process: psutil.Process) -> dict[int, float]:
+    """Returns each thread's CPU time by its id, or nothing where only root may read it (macOS)."""
+    try:
+        return {each.id: each.user_time + each.system_time for each in process.threads()}
+    except psutil.AccessDenied:
+        return {}
+
+
+def busiest_thread_s(after: dict[int, float], before: dict[int, float]) -> float:
+    """Returns the most CPU time that a thread has used between two calls of `thread_seconds`."""
+    return max((used_s - before.get(thread, 0) for thread, used_s in after.items()), default=0)
 
 
 def rounded_mib(process: psutil.Process) -> float:

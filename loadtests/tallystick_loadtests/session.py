@@ -35,7 +35,7 @@ from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.distance.network import Network
 from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
-from tallystick_loadtests.drivers.clients import ClientsDriver
+from tallystick_loadtests.drivers.clients import ClientsDriver, UnbatchedDriver
 from tallystick_loadtests.drivers.metered import MeteredDriver
 from tallystick_loadtests.drivers.reads import ReadsDriver, WatchedDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
@@ -312,12 +312,8 @@ class Session:
         window = shape.open_window if pacer.is_open else shape.window
         if self.profile in _STREAMED:
             return StreamDriver(target, messages, window)
-        if self.profile in CLIENT_PROFILES:
-            clients = ClientsDriver(target, messages, self.profile, on_connected)
-            watchers = self.population.parties[CLIENT_COUNT:]
-            return (
-                WatchedDriver(target, self.population, watchers, clients) if watchers else clients
-            )
+        if self.profile in (*CLIENT_PROFILES, Profile.UNBATCHED):
+            return self._clients_driver(target, messages, on_connected)
         if self.profile in READ_PROFILES:
             return ReadsDriver(target, self.population, self.profile, on_connected)
         if self.profile is Profile.UNARY:
@@ -334,9 +330,18 @@ class Session:
             target, self.population.parties, window, generator, len(self.acknowledged.ids)
         )
 
+    def _clients_driver(
+        self, target: TargetCluster, messages: list[bytes], on_connected: Callable[[], None]
+    ) -> Driver:
+        if self.profile is Profile.UNBATCHED:
+            return UnbatchedDriver(target, messages, self.profile, on_connected)
+        clients = ClientsDriver(target, messages, self.profile, on_connected)
+        watchers = self.population.parties[CLIENT_COUNT:]
+        return WatchedDriver(target, self.population, watchers, clients) if watchers else clients
+
     def _drive(self, driver: Driver, pacer: Pacer, seconds: float) -> Outcome:
         # With a socket for each client, the event loop is much of the load tool's cost.
-        has_sockets = self.profile in (*CLIENT_PROFILES, *READ_PROFILES)
+        has_sockets = self.profile in (*CLIENT_PROFILES, *READ_PROFILES, Profile.UNBATCHED)
         loop_factory = uvloop.new_event_loop if has_sockets else None
         with self.screen.clock("settling", seconds):
             run_interruptible(driver.run(pacer), loop_factory)

@@ -21,7 +21,13 @@ from tallystick_cluster.interrupts import ending_signals
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_loadtests.metered_workloads import hold_messages, usage_messages, voucher_messages
+from tallystick_loadtests.metered_workloads import (
+    CALLS_PER_JOB,
+    call_messages,
+    hold_messages,
+    usage_messages,
+    voucher_messages,
+)
 from tallystick_loadtests.profiles import CLIENT_COUNT, CLIENT_PROFILES, PACKED_PER_MESSAGE, Profile
 
 MAX_TRANSFER: Final = 1_000
@@ -104,6 +110,8 @@ def _jobs(profile: Profile, count: int) -> tuple[Job, int]:
     }
     if profile in whole:
         return whole[profile], count
+    if profile is Profile.UNBATCHED:
+        return call_messages, math.ceil(count / (2 * CALLS_PER_JOB))
     if profile in CLIENT_PROFILES:
         per_job = SINGLES_PER_JOB // CLIENT_COUNT * CLIENT_COUNT
         return partial(single_messages, count=per_job, in_turn=True), math.ceil(count / per_job)

@@ -28,6 +28,7 @@ ETCD, POSTGRES = BaselineName.ETCD, BaselineName.POSTGRES
 ROWS = (
     (Profile.METERED, "Holds with priced captures, 64 callers", None, 6),
     (Profile.MANDATES, "The same under mandates, 512 callers", None, 6),
+    (Profile.UNBATCHED, "Each hold and capture in its own message, 128 connections", None, 6),
     (Profile.CLIENTS_UNARY, "Pre-signed transfers over 64 gRPC connections", ETCD, 3),
     (Profile.LONE, "One transfer at a time", ETCD, 3),
     (Profile.BALANCES, "Reads of a balance, 64 clients", ETCD, 3),

@@ -255,6 +255,17 @@ def test_metered_profile_counts_whole_calls(run: Run) -> None:
     assert 1 < figures["envelopes_per_s"] / figures["transfers_per_s"] < 1.5
 
 
+def test_unbatched_profile_sends_two_envelopes_for_each_call(run: Run) -> None:
+    """Slow, because a card needs a minute's notice."""
+    ran = run("--nodes", "1", "--profile", "unbatched", "--seconds", "1", "--json")
+    assert ran.exit_code == 0, ran.stderr
+    figures = json.loads(ran.stdout)
+    assert set(figures) == {*FIELDS, *METERED_FIELDS, "leader_thread_us_per_call"}
+    assert figures["refused"] == figures["lost"] == 0
+    assert figures["envelopes_per_s"] == pytest.approx(2 * figures["transfers_per_s"], rel=0.01)
+    assert 0 < figures["leader_thread_us_per_call"] < figures["leader_cpu_us_per_transfer"]
+
+
 def _check_tokens(tokens: dict[str, float], requests_per_s: float) -> None:
     packed = files("tallystick_demo.data").joinpath("azure-llm-2023-conv.csv.gz").read_bytes()
     rows = [line.split(",") for line in gzip.decompress(packed).decode().splitlines()][1:]

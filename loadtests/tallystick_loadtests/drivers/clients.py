@@ -1,4 +1,4 @@
-"""A load driver for separate clients, each with its own connection and signer.
+"""Load drivers for separate clients, each with its own connection and signer.
 
 Each client has one pre-signed payment in flight, so nothing is batched before the leader. A failed
 call or a change of leader makes the run invalid.
@@ -18,7 +18,7 @@ from tallystick.transport.direct_connection import open_direct_connection
 from tallystick_loadtests.connection import TargetCluster, submit_stream
 from tallystick_loadtests.drivers.grpc_connection import GrpcConnection
 from tallystick_loadtests.errors import InvalidRunError
-from tallystick_loadtests.profiles import CLIENT_COUNT, Profile
+from tallystick_loadtests.profiles import CLIENT_COUNT, SHAPES, UNBATCHED_CLIENTS, Profile
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer
 from tallystick_proto.transport import wire
@@ -30,7 +30,7 @@ Send = Callable[[bytes], Awaitable[wire.SubmitResponse]]
 
 @dataclass(slots=True)
 class ClientsDriver:
-    """Runs `CLIENT_COUNT` clients over the transport that `profile` selects.
+    """Runs the clients of `profile`, over the transport that it selects.
 
     The signers of `messages` take turns. `on_connected` is called before the first payment. For
     `outcome`, see `Driver`.
@@ -56,7 +56,8 @@ class ClientsDriver:
 
     async def _connect_all(self, stack: ExitStack) -> list[Send]:
         leader, ca_pem = self.target.endpoints[0], self.target.ca_pem
-        port = await self._direct_port(leader) if self.profile is Profile.CLIENTS else None
+        is_direct = self.profile in (Profile.CLIENTS, Profile.UNBATCHED)
+        port = await self._direct_port(leader) if is_direct else None
 
         async def connect() -> Send:
             if port is not None:
@@ -68,7 +69,7 @@ class ClientsDriver:
             stack.callback(connection.end)
             return connection.send
 
-        return [await connect() for _ in range(CLIENT_COUNT)]
+        return [await connect() for _ in range(SHAPES[self.profile].window)]
 
     async def _direct_port(self, address: str) -> int:
         async with self.target.channel(address) as channel:
@@ -80,5 +81,28 @@ class ClientsDriver:
             if (turn := await pacer.next()) is None:
                 return
             response = await send(self.messages[position])
-            if not self.outcome.take(response, position, (time.perf_counter() - turn[1]) * 1000):
-                raise InvalidRunError("invalid run: the leader changed or was overloaded")
+            self._take(response, position, turn[1])
+
+    def _take(self, response: wire.SubmitResponse, position: int, since_s: float) -> None:
+        if not self.outcome.take(response, position, (time.perf_counter() - since_s) * 1000):
+            raise InvalidRunError("invalid run: the leader changed or was overloaded")
+
+
+class UnbatchedDriver(ClientsDriver):
+    """Each client sends a hold, waits for the response, and then sends the hold's capture.
+
+    `messages` has the two in turn. `outcome` counts a call as one record, with one latency.
+    """
+
+    async def _pay(self, client: int, send: Send, pacer: Pacer) -> None:
+        outcome = self.outcome
+        for position in range(2 * client, len(self.messages) - 1, 2 * UNBATCHED_CLIENTS):
+            if (turn := await pacer.next()) is None:
+                return
+            held = await send(self.messages[position])
+            captured = await send(self.messages[position + 1])
+            calls, refused = outcome.ok_records, outcome.refused
+            self._take(held, position, turn[1])
+            outcome.latencies_ms.pop()
+            self._take(captured, position + 1, turn[1])
+            outcome.ok_records = calls + (outcome.refused == refused)
