@@ -33,8 +33,8 @@ from tallystick_node.limits import ARCHIVE_POLL_S
 TERMS = GenesisParameters(hold_retention_s=MIN_HOLD_RETENTION_S)
 CALLERS = 512
 INTERVAL_S = 7  # out of step with the archive's rounds
-# Of a new cluster's full speed. One that prunes holds and writes snapshots saturates at about 0.6
-# of that speed, so this leaves it nearly half of its capacity for bursts.
+# Of a new cluster's full speed. Once the archive has an epoch, shared cores saturate at about 0.6
+# of that speed, so this leaves nearly half of their capacity for bursts.
 STEADY_SHARE = 1 / 3
 MIN_FREE_BYTES = 5 * 10**9
 # Each with the part of the run that comes before it.
