@@ -1,4 +1,4 @@
-"""Runs SeaweedFS as an S3 server on loopback, and points the AWS client library at it alone."""
+"""Runs SeaweedFS as a local S3 server, and points the AWS client library at it alone."""
 
 import json
 import os
@@ -30,17 +30,21 @@ def client():
 
 
 @contextmanager
-def s3_server(directory: Path) -> Iterator[subprocess.Popen]:
+def s3_server(
+    directory: Path, host: str = "127.0.0.1", *, is_public: bool = False
+) -> Iterator[subprocess.Popen]:
+    """A public server also accepts requests without a signature."""
     weed = shutil.which("weed")
     assert weed, "weed (SeaweedFS) is not on PATH: run `make test-operations`"
     addresses = dict(zip(_PORTS, free_addresses(len(_PORTS)), strict=True))
     ports = {name: address.rpartition(":")[2] for name, address in addresses.items()}
     credentials = [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]
     identity = {"name": "test", "credentials": credentials, "actions": ["Admin"]}
-    (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    identities = [identity, *([{"name": "anonymous", "actions": ["Admin"]}] if is_public else [])]
+    (directory / "s3.json").write_text(json.dumps({"identities": identities}))
     command = [
         *(weed, "server", "-s3", "-s3.config=s3.json", "-dir=.", "-master.telemetry=false"),
-        *("-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3.ip.bind=127.0.0.1", "-s3.port.iceberg=0"),
+        *("-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-s3.ip.bind={host}", "-s3.port.iceberg=0"),
         *("-master.volumeSizeLimitMB=256", "-volume.max=32", "-volume.minFreeSpace=0"),
         *(f"-{name}={port}" for name, port in ports.items()),
     ]
@@ -49,7 +53,7 @@ def s3_server(directory: Path) -> Iterator[subprocess.Popen]:
             if name.startswith("AWS_") or name.lower().endswith("_proxy"):
                 patch.delenv(name)
         for name, value in {
-            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{ports['s3.port']}",
+            "AWS_ENDPOINT_URL": f"http://{host}:{ports['s3.port']}",
             "AWS_ACCESS_KEY_ID": ACCESS_KEY,
             "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
             "AWS_EC2_METADATA_DISABLED": "true",

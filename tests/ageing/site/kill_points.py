@@ -8,8 +8,8 @@ import os
 import signal
 from contextlib import suppress
 from functools import wraps
-from importlib import import_module
 from pathlib import Path
+from pkgutil import resolve_name
 
 WRITING = (
     "after backups.storage.DirectoryStorage.put_file",
@@ -36,19 +36,24 @@ def folder() -> Path:
     return Path(os.environ["AGEING_CLOCK"]).with_name("kills")
 
 
-def add(steps) -> None:
+def _kill_if_asked(step: str) -> None:
+    with suppress(FileNotFoundError):
+        (folder() / step).unlink()
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+def add(steps, on_step=_kill_if_asked) -> None:
+    """Calls `on_step` at each step, which names a method or a module's function."""
     for step in steps:
-        module, owner, name = step.split()[1].rsplit(".", 2)
-        kind = getattr(import_module(f"tallystick_node.{module}"), owner)
-        setattr(kind, name, _killing(getattr(kind, name), step))
+        owner, _, name = step.split()[1].rpartition(".")
+        found = resolve_name(f"tallystick_node.{owner}")
+        setattr(found, name, _reporting(getattr(found, name), step, on_step))
 
 
-def _killing(method, step: str):
+def _reporting(method, step: str, on_step):
     def reach(moment: str) -> None:
         if step.startswith(moment):
-            with suppress(FileNotFoundError):
-                (folder() / step).unlink()
-                os.kill(os.getpid(), signal.SIGKILL)
+            on_step(step)
 
     @wraps(method)
     def run(*arguments, **options):
