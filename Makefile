@@ -47,7 +47,7 @@ PARALLEL ?= -n 3 --no-loadscope-reorder --max-worker-restart=0
 REPORTS ?=
 # `ci` or `extended`: run only this tier of a slow suite (tests/tiers.py). Empty for both.
 SET ?=
-# Folders or modules for `make test-thorough`. Empty for all.
+# Folders or modules for `make test-thorough` and `make test-machines`. Empty for all.
 TESTS ?=
 # These check the repository's style, documents and public names.
 REPOSITORY_TESTS := tests/test_tidy.py tests/test_docs.py tests/project \
@@ -297,13 +297,24 @@ test-operations: build $(OPERATIONS_PROGRAMS)
 # Buildah leaves its storage mounted, so it gets a mount namespace.
 .PHONY: test-containers
 test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/.stamp-podman \
-		$(CONTAINERS)/kubernetes/bin/kubectl $(CONTAINERS)/compose/bin/docker-compose
-	@for program in caddy prometheus; do command -v $$program >/dev/null || { \
-		echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
+		$(CONTAINERS)/kubernetes/bin/kubectl $(CONTAINERS)/compose/bin/docker-compose \
+		$(CONTAINERS)/kubelet/bin/kubelet
+	@for program in caddy prometheus qemu-system-x86_64 mmdebstrap cpio; do \
+		command -v $$program >/dev/null || { \
+			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
 	@echo "==> image"
 	@unshare --mount $(BIN)/python -m tests.containers.image
 	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" unshare --mount \
 		$(BIN)/pytest -m containers tests/containers $(SUITE_FLAGS)
+
+# Power cuts, the systemd units and ARM, on machines that QEMU emulates. Needs root.
+.PHONY: test-machines
+test-machines: build $(OPERATIONS)/bin/weed $(MACHINES)/rust/bin/cargo
+	@for program in ip nft qemu-system-x86_64 mmdebstrap cpio; do \
+		command -v $$program >/dev/null || { \
+			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
+	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m machines -rP \
+		$(or $(TESTS),tests/machines) $(SUITE_FLAGS)
 
 # Tests against other projects' data, which is not in the repository: tests/external/README.md.
 .PHONY: test-external

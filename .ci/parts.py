@@ -27,6 +27,10 @@ EXTERNAL_DATA: Final = os.environ.get("EXTERNAL_DATA") or "../shared"
 # The slow tests of these folders fill a part each.
 LARGE_FOLDERS: Final = ("apps", "cli", "cluster", "differential", "node", "simulator")
 OTHER_FOLDERS: Final = " ".join(f"--ignore=tests/{each}" for each in LARGE_FOLDERS)
+# The tests on emulated machines would exceed one part's time.
+CHANGES: Final = ("tests/machines/test_membership.py", "tests/machines/test_deletion.py")
+ARM: Final = "tests/machines/test_arm.py"
+POWER_CUTS: Final = " ".join(["tests/machines", *(f"--ignore={each}" for each in (*CHANGES, ARM))])
 # The arguments of `make` for each part.
 PARTS: Final = {
     "quick": "demo test test-stored",
@@ -41,11 +45,15 @@ PARTS: Final = {
     "faults": "test-faults",
     "operations": "test-operations",
     "containers": "test-containers",
+    "power-cuts": f"test-machines TESTS='{POWER_CUTS}'",
+    "power-cuts-in-changes": f"test-machines TESTS='{' '.join(CHANGES)}'",
+    "arm": f"test-machines TESTS={ARM}",
     "external": f"test-external EXTERNAL_DATA={shlex.quote(EXTERNAL_DATA)}",
     "fuzzers": "fuzz-again",
     "ageing": "test-ageing",
     "mutants": "test-mutants MUTANTS=",
 }
+NEED_ROOT: Final = ("test-operations", "test-containers", "test-machines")
 INTERRUPTED: Final = 130
 
 
@@ -81,7 +89,7 @@ def has_passed(part: str, source: str) -> bool:
 
 def obstacle(part: str) -> str | None:
     """Returns why a part cannot run on this machine, or None if it can."""
-    if part in {"operations", "containers"} and os.geteuid() != 0:
+    if PARTS[part].startswith(NEED_ROOT) and os.geteuid() != 0:
         return "it needs root"
     if part == "external" and not Path(EXTERNAL_DATA).is_dir():
         return "it needs EXTERNAL_DATA, see tests/external/README.md"

@@ -10,6 +10,8 @@ IDENTITY := .build/identity/provider.mjs
 OPERATIONS := .build/operations
 # Programs, stand-in base images and packages for `make test-containers`.
 CONTAINERS := .build/containers
+# Debian's files for the emulated machines, and a Rust that compiles for ARM.
+MACHINES := .build/machines
 # Python for Windows and the SDK's dependencies, which `make test-operations` runs under Wine.
 WINDOWS := .build/windows
 WINE := .build/wine
@@ -195,6 +197,11 @@ $(CONTAINERS)/compose/bin/docker-compose:
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/compose" \
 		--override-channels --channel conda-forge docker-compose=5.5.1
 
+$(CONTAINERS)/kubelet/bin/kubelet:
+	@echo "==> the kubelet and CoreDNS from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubelet" \
+		--override-channels --channel conda-forge kubernetes-node=1.34.3 coredns=1.8.4
+
 $(CONTAINERS)/kubernetes/bin/kubectl:
 	@command -v micromamba >/dev/null || { \
 		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
@@ -202,6 +209,16 @@ $(CONTAINERS)/kubernetes/bin/kubectl:
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubernetes" \
 		--override-channels --channel conda-forge \
 		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+
+# --- For test-machines ----------------------------------------------------------------------------
+
+$(MACHINES)/rust/bin/cargo:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> Rust for ARM from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(MACHINES)/rust" --override-channels \
+		--channel conda-forge --no-deps rust=1.94.0 \
+		rust-std-x86_64-unknown-linux-gnu=1.94.0 rust-std-aarch64-unknown-linux-gnu=1.94.0
 
 # --- For test-agents and fuzz ---------------------------------------------------------------------
 

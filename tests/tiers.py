@@ -26,6 +26,7 @@ SUITES: Final = (
     "browser",
     "agents",
     "containers",
+    "machines",
 )
 _SLOW: Final = ("extended", *SUITES)
 QUICK: Final = " and ".join(f"not {each}" for each in _SLOW)  # the default in pyproject.toml

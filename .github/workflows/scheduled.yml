@@ -47,7 +47,7 @@ jobs:
       - run: echo "$RUNNER_TEMP/bin" >> "$GITHUB_PATH"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
       - run: .ci/install-packages --all
-      # As root, because the parts `operations` and `containers` create network namespaces.
+      # As root, because several parts create network namespaces.
       - run: >-
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
           make test-all PARTS=${{ matrix.part }} SEEDS="1 2 3 4 5"

@@ -4,10 +4,6 @@ One thread starts a `Pod` for each pod that the controllers create. It also forw
 address to its ready endpoints, with a delay, and writes the Services' names into hosts files.
 """
 
-import asyncio
-import re
-import shutil
-import subprocess
 import threading
 import time
 from collections import deque
@@ -17,22 +13,22 @@ from pathlib import Path
 
 from tests.cluster.nodes import until_async
 from tests.containers import control_plane
-from tests.containers.image import REPOSITORY, Image
+from tests.containers.image import Image
 from tests.containers.pod import Pod
-from tests.manual import section
-from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network
+from tests.containers.workstation import Workstation
+from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, program, run
 
-GUIDE = section("operations/containers.md", "Kubernetes")
 _PROXY_DELAY_S = 2
-_COMMAND_TIMEOUT_S = 300
 
 
-class Cluster:
+class Cluster(Workstation):
     def __init__(self, network: Network, image: Image, directory: Path) -> None:
-        self.api = control_plane.start(network, directory)
-        self.workstation = shutil.copytree(REPOSITORY / "deploy/kubernetes", directory / "work")
-        self.errors: list[Exception] = []
-        self._network, self._image, self._directory = network, image, directory
+        super().__init__(network, control_plane.start(network, directory), directory)
+        route = ("route", "add", "local", control_plane.SERVICE_RANGE, "dev", "lo")
+        run(*network.on(ROUTER), program("ip"), *route)
+        machine = {"metadata": {"name": control_plane.MACHINE}}
+        self.api.post("/api/v1/nodes", json=machine).raise_for_status()
+        self._image = image
         self._namespaces: list[str] = []
         self._pods: dict[str, Pod] = {}
         self._published: list[tuple] = []
@@ -41,55 +37,15 @@ class Cluster:
         network.callback(self._is_stopping.set)
 
     def add_namespace(self, name: str) -> None:
-        """Adds a namespace that admits only pods of the strictest security standard."""
         (self._directory / name).mkdir()
         hosts = f"127.0.0.1 localhost\n{ROUTER_ADDRESS} model\n"
         (self._directory / name / "hosts").write_text(hosts)
-        labels = {f"pod-security.kubernetes.io/{x}": "restricted" for x in ("enforce", "warn")}
-        body = {"metadata": {"name": name, "labels": labels}}
-        self.api.post("/api/v1/namespaces", json=body).raise_for_status()
+        super().add_namespace(name)
         self._namespaces.append(name)
-
-    async def type(self, namespace: str, *lines: str, **variables: str) -> str:
-        """Runs shell commands on the operator's machine, and returns their output."""
-        (alias,) = re.findall(r"(?m)^alias .+", GUIDE)
-        script = "\n".join([f". '{Path(__file__).with_name('kubectl.sh')}'", alias, *lines])
-        variables |= self._network.environment | {
-            "NAMESPACE": namespace,
-            "PODS": str(self._directory / namespace),
-        }
-        # `timeout` passes SIGTERM on to all that the shell has started.
-        command = (*self._network.on(ROUTER), "timeout", str(_COMMAND_TIMEOUT_S), "bash", "-c")
-        options = {"cwd": self.workstation, "env": variables, "stdin": subprocess.DEVNULL}
-        log = self._directory / "shell.log"
-        with log.open("w") as output:
-            options |= {"stdout": output, "stderr": output}
-            shell = await asyncio.create_subprocess_exec(*command, script, **options)
-        try:
-            while shell.returncode is None:
-                await asyncio.sleep(0.1)
-                if self.errors:
-                    raise self.errors[0]
-        finally:
-            if shell.returncode is None:
-                shell.terminate()
-                await shell.wait()
-        assert shell.returncode == 0, log.read_text()
-        return log.read_text()
 
     async def await_services(self) -> None:
         """Waits until the Services forward to the pods that are ready now."""
         await until_async(lambda: self._published == self._wanted_ports(), "the Services")
-
-    def items(self, path: str) -> list[dict]:
-        return self.api.get(path).raise_for_status().json()["items"]
-
-    def service_addresses(self) -> dict[str, str]:
-        """Returns each Service's address, by NAME.NAMESPACE."""
-        return {
-            "{name}.{namespace}".format(**each["metadata"]): each["spec"]["clusterIP"]
-            for each in self.items("/api/v1/services")
-        }
 
     def _spawn(self, work: Callable[[], None]) -> threading.Thread:
         def guarded() -> None:

@@ -1,4 +1,4 @@
-"""A real Kubernetes API server, with etcd and the controllers, on the loopback of a router."""
+"""A real Kubernetes API server, with etcd and the controllers, on a router."""
 
 import json
 import secrets
@@ -10,24 +10,24 @@ from tests.cluster.nodes import until
 from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, program, run
 
 MACHINE = "machine"
-_SERVER = "https://127.0.0.1:6443"
-_SERVICE_RANGE = "10.78.0.0/24"
-_CONTROLLERS = "statefulset,serviceaccount,disruption,endpointslice"
+_SERVER = f"https://{ROUTER_ADDRESS}:6443"
+SERVICE_RANGE = "10.78.0.0/24"
+_CONTROLLERS = ("statefulset", "serviceaccount", "disruption", "endpointslice")
 
 
-def start(network: Network, directory: Path) -> httpx.Client:
+def start(network: Network, directory: Path, *more_controllers: str) -> httpx.Client:
     """Returns a client for callers inside the router, and points the network's `kubectl` there."""
     token, key, config = secrets.token_hex(16), directory / "accounts.key", directory / "kubeconfig"
     certificate = directory / "apiserver.crt"
     (directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
     run(program("openssl"), "genrsa", "-out", key, "2048")
-    run(*network.on(ROUTER), program("ip"), "route", "add", "local", _SERVICE_RANGE, "dev", "lo")
     network.start(ROUTER, program("etcd"), f"--data-dir={directory}/etcd", log="etcd")
     network.start(
         ROUTER,
         program("kube-apiserver"),
         "--etcd-servers=http://127.0.0.1:2379",
-        "--bind-address=127.0.0.1",
+        f"--bind-address={ROUTER_ADDRESS}",
+        "--kubelet-preferred-address-types=InternalIP",
         f"--advertise-address={ROUTER_ADDRESS}",
         "--endpoint-reconciler-type=none",
         "--authorization-mode=RBAC",
@@ -36,7 +36,7 @@ def start(network: Network, directory: Path) -> httpx.Client:
         f"--service-account-issuer={_SERVER}",
         f"--service-account-key-file={key}",
         f"--service-account-signing-key-file={key}",
-        f"--service-cluster-ip-range={_SERVICE_RANGE}",
+        f"--service-cluster-ip-range={SERVICE_RANGE}",
         log="apiserver",
     )
     until(lambda: network.get(f"{_SERVER}/readyz"), "the API server", poll_s=0.5)
@@ -53,7 +53,7 @@ def start(network: Network, directory: Path) -> httpx.Client:
         ROUTER,
         program("kube-controller-manager"),
         f"--kubeconfig={config}",
-        f"--controllers={_CONTROLLERS}",
+        f"--controllers={','.join(_CONTROLLERS + more_controllers)}",
         "--leader-elect=false",
         "--secure-port=0",
         log="controllers",
@@ -66,5 +66,4 @@ def start(network: Network, directory: Path) -> httpx.Client:
         timeout=60,
     )
     network.enter_context(api)
-    api.post("/api/v1/nodes", json={"metadata": {"name": MACHINE}}).raise_for_status()
     return api

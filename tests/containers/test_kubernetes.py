@@ -8,9 +8,11 @@ import pytest
 from tests.apps.gateway import postgresql
 from tests.apps.gateway.fake_model import FakeModel
 from tests.cluster.nodes import until_async
+from tests.containers import kubelet
 from tests.containers.callers import TOKEN_S, Callers
-from tests.containers.cluster import GUIDE, Cluster, running
+from tests.containers.cluster import Cluster, running
 from tests.containers.image import mounted
+from tests.containers.workstation import GUIDE
 from tests.manual import prompted_commands, section
 from tests.operations.model_server import model_server
 from tests.operations.network import ROUTER_ADDRESS
@@ -174,3 +176,26 @@ async def test_providers_run_a_node_each_and_a_gateway_on_sqlite_pauses(cluster,
         "kubectl exec node-0 -c setup -- touch start",
         "kubectl wait --for=condition=Ready --timeout=2m pod/node-0",
     )
+
+
+@pytest.mark.timeout(2_100)
+async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
+    with (
+        kubelet.running(tmp_path) as cluster,
+        postgresql.running(f"{ROUTER_ADDRESS}:5432") as database,
+    ):
+        async with model_server(FakeModel(tokens=4_000, pause_s=TOKEN_S)) as model:
+            cluster.add_namespace("shop")
+            await cluster.type("shop", *THREE_NODES)
+            callers = await open_shop(cluster, "shop", GATEWAYS, database.create_database())
+            before = {each["metadata"]["uid"] for each in cluster.items("/api/v1/pods")}
+            async with callers.calling(5, LONG_CALL_S):
+                finished = (f"kubectl rollout status statefulset/{x}" for x in ("node", "gateway"))
+                await cluster.type("shop", *RESTART, *finished)
+        print(f"{len(callers.costs)} calls were paid, and {len(callers.failures)} failed.")
+        assert not callers.failures, "\n".join(map(repr, callers.failures))
+        assert len(callers.costs) == len(model.asked)
+        await check_balance(cluster, "shop", callers)
+        after = cluster.items("/api/v1/pods")
+        assert len({each["metadata"]["uid"] for each in after} - before) == 5
+        assert not any(x["status"]["containerStatuses"][0]["restartCount"] for x in after)

@@ -13,7 +13,7 @@ from tests import tiers
 
 pytestmark = pytest.mark.thorough
 
-ONLY_EXTENDED = ("agents", "containers", "operations")
+ONLY_EXTENDED = ("agents", "containers", "machines", "operations")
 PASSING = "import pytest\ndef test_a() -> None: pass\n"
 SKIPPING = PASSING + "@pytest.mark.skip\ndef test_b() -> None: pass\n"
 SUITES = {"passes": (PASSING, True), "skips": (SKIPPING, False), "is empty": ("x = 1\n", False)}
