@@ -281,12 +281,17 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
         time.sleep(POLL_S)
         if is_loading(layout):
             deadline_s = time.monotonic() + timeout_s
+    raise no_leader_error(layout, timeout_s)
+
+
+def no_leader_error(layout: ClusterLayout, timeout_s: float) -> NotReadyError:
+    """Returns the error for a cluster that has not elected a leader within `timeout_s`."""
     message = (
         f"no leader was elected within {timeout_s:.0f} s; see {LOG_FILE} in the node directories"
     )
     if expired := _expired_certificates(layout):
         message = f"certificates have expired; renew them with `tallystick node renew`: {expired}"
-    raise NotReadyError(message)
+    return NotReadyError(message)
 
 
 def is_loading(layout: ClusterLayout) -> bool:

@@ -20,6 +20,7 @@ from tallystick_cluster.interrupts import ending_signals, signal_handler
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import (
     log_tail,
+    no_leader_error,
     node_states,
     process_of,
     start_node,
@@ -53,7 +54,7 @@ async def running_cluster(layout: ClusterLayout, screen: Screen) -> AsyncIterato
                 await asyncio.to_thread(wait_ready, layout, READY_POLL_S)
             except NotReadyError:
                 if time.monotonic() > deadline_s:
-                    raise
+                    raise no_leader_error(layout, READY_TIMEOUT_S) from None
             else:
                 break
     async with AsyncClient(
