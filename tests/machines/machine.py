@@ -21,7 +21,8 @@ from tests.operations.network import ROUTER, Network, program, run
 SLOW_S = 600  # only for what hangs
 _EMULATORS = {
     "amd64": ("qemu-system-x86_64", "-cpu", "Westmere"),
-    "arm64": ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72"),
+    # Its clock advances 1 ns for each instruction, or the demo would exceed its own timeouts.
+    "arm64": ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72", "-icount", "0"),
 }
 _CONSOLES = {"amd64": "ttyS0", "arm64": "ttyAMA0"}
 _NUMBERS = itertools.count(101)

@@ -9,7 +9,7 @@ from tests.machines import image
 from tests.machines.machine import Machine, boot
 from tests.operations.network import program, run
 
-pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(1_500)]
+pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(2_100)]
 
 TARGET = "aarch64-unknown-linux-gnu"
 LIBRARIES = "/usr/aarch64-linux-gnu"
@@ -63,7 +63,7 @@ def arm_image(tmp_path_factory):
 
 
 def test_the_demo_passes(network, arm_image, tmp_path):
-    with Machine(network, arm_image, tmp_path, cores=2) as machine:
+    with Machine(network, arm_image, tmp_path) as machine:
         boot(machine)
         assert machine.type("uname -m") == "aarch64\n"
-        print(machine.type("tallystick demo", timeout_s=1_200))
+        print(machine.type("tallystick demo", timeout_s=1_800))
