@@ -52,7 +52,7 @@ class PostgreSQL:
         initdb = self._spawn("initdb", *options.split())
         assert initdb.wait() == 0, self._log
         with (self._directory / "data/pg_hba.conf").open("a") as rules:
-            rules.write("host all all samenet scram-sha-256\n")
+            rules.write("host all all 10.0.0.0/8 scram-sha-256\n")  # for pods and containers
 
     def create_database(self) -> str:
         """Creates an empty database, and returns its URL."""
