@@ -287,9 +287,8 @@ test-browser: $(VENV)/.stamp-browser $(IDENTITY)
 # namespaces and small file systems.
 .PHONY: test-operations
 test-operations: build $(OPERATIONS_PROGRAMS)
-	@for program in ip nft bwrap caddy curl prometheus promtool prometheus-alertmanager \
-		systemd-analyze; do command -v $$program >/dev/null || { \
-			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
+	$(call require_programs,ip nft bwrap caddy curl prometheus promtool prometheus-alertmanager \
+		systemd-analyze)
 	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m operations tests/operations \
 		$(SUITE_FLAGS)
 
@@ -299,9 +298,7 @@ test-operations: build $(OPERATIONS_PROGRAMS)
 test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/.stamp-podman \
 		$(CONTAINERS)/kubernetes/bin/kubectl $(CONTAINERS)/compose/bin/docker-compose \
 		$(CONTAINERS)/kubelet/bin/kubelet
-	@for program in caddy prometheus qemu-system-x86_64 mmdebstrap cpio; do \
-		command -v $$program >/dev/null || { \
-			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
+	$(call require_programs,caddy prometheus qemu-system-x86_64 mmdebstrap cpio)
 	@echo "==> image"
 	@unshare --mount $(BIN)/python -m tests.containers.image
 	@PATH="$(CURDIR)/$(CONTAINERS)/kubernetes/bin:$$PATH" unshare --mount \
@@ -310,9 +307,7 @@ test-containers: build $(CONTAINERS)/.stamp-debian $(CONTAINERS)/.stamp-podman \
 # Power cuts, the systemd units and ARM, on machines that QEMU emulates. Needs root.
 .PHONY: test-machines
 test-machines: build $(OPERATIONS)/bin/weed $(MACHINES)/rust/bin/cargo
-	@for program in ip nft qemu-system-x86_64 mmdebstrap cpio; do \
-		command -v $$program >/dev/null || { \
-			echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
+	$(call require_programs,ip nft qemu-system-x86_64 mmdebstrap cpio)
 	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m machines -rP \
 		$(or $(TESTS),tests/machines) $(SUITE_FLAGS)
 

@@ -24,6 +24,12 @@ REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/ollama/bin/ollama $(REAL)/chat.gguf $(R
 	$(IDENTITY) $(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
 OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp $(WINDOWS)/.stamp $(WINE)/.stamp
 
+# Lines for recipes. Each stops with advice if a program is missing.
+REQUIRE_MICROMAMBA = @command -v micromamba >/dev/null || { \
+	echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+require_programs = @for program in $(1); do command -v $$program >/dev/null || { \
+	echo "These tests need $$program. Run .ci/install-packages --all" >&2; exit 1; }; done
+
 # --- Steps that CI runs ahead of the tests --------------------------------------------------------
 
 # conda-forge builds Python with profile-guided optimization, which pyenv does not. The tests then
@@ -58,15 +64,13 @@ $(REAL)/llama/bin/llama-server:
 		--override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
 
 $(REAL)/ollama/bin/ollama:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> Ollama from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/ollama" --override-channels \
 		--channel conda-forge 'ollama=0.24.0=cpu*'
 
 $(REAL)/grpcurl/bin/grpcurl:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> grpcurl from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/grpcurl" --override-channels \
 		--channel conda-forge grpcurl=1.9.3
@@ -133,8 +137,7 @@ $(VENV)/.stamp-browser: tests/browser/requirements.txt | build
 # --- For test-operations --------------------------------------------------------------------------
 
 $(OPERATIONS)/bin/weed:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> SeaweedFS, Docker Compose and actionlint from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
 		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
@@ -191,20 +194,19 @@ $(CONTAINERS)/.stamp-podman: | $(CONTAINERS)/.stamp-debian
 	@touch $@
 
 $(CONTAINERS)/compose/bin/docker-compose:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> Docker Compose from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/compose" \
 		--override-channels --channel conda-forge docker-compose=5.5.1
 
 $(CONTAINERS)/kubelet/bin/kubelet:
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> the kubelet and CoreDNS from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubelet" \
 		--override-channels --channel conda-forge kubernetes-node=1.34.3 coredns=1.8.4
 
 $(CONTAINERS)/kubernetes/bin/kubectl:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> Kubernetes and etcd from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(CONTAINERS)/kubernetes" \
 		--override-channels --channel conda-forge \
@@ -213,8 +215,7 @@ $(CONTAINERS)/kubernetes/bin/kubectl:
 # --- For test-machines ----------------------------------------------------------------------------
 
 $(MACHINES)/rust/bin/cargo:
-	@command -v micromamba >/dev/null || { \
-		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	$(REQUIRE_MICROMAMBA)
 	@echo "==> Rust for ARM from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(MACHINES)/rust" --override-channels \
 		--channel conda-forge --no-deps rust=1.94.0 \
