@@ -98,6 +98,15 @@ def test_a_refunded_record_is_not_reported_as_the_wire(labs):
     assert "use a new reference" in labs.refused(received("a", 24, "b"))
 
 
+def test_a_refunded_record_of_another_amount_is_not_to_be_refunded_again(labs):
+    labs.settle("b a 61")
+    sequence = labs.do(f"{received('a', 42, 'b')} --json").json["sequence"]
+    labs.do(f"refund {sequence} 42 DUE -k b")
+    refusal = labs.refused(received("a", 24, "b"))
+    assert "To record the wire again, use a new reference" in refusal
+    assert "tallystick refund" not in refusal
+
+
 def test_a_transfer_without_a_settlement_is_marked_as_no_debt(labs):
     labs.do("issue c.due 100 DUE", "transfer c.due a.due 100 DUE")
     labs.settle("b a 5")
