@@ -251,6 +251,17 @@ def test_a_step_is_planned_only_if_nothing_blocks_it(
         assert plan.call_args.kwargs == {"signed": last_usable, "keep_days": 100, "now_ns": NOW_NS}
 
 
+@pytest.mark.parametrize("ahead_ns", [-48 * HOUR_NS, 60 * 24 * HOUR_NS])
+def test_log_ages_by_the_nodes_clock_and_not_by_log_time(archive, monkeypatch, ahead_ns):
+    monkeypatch.setattr(node_archive.BaseMove, "plan", plan := Mock())
+    archive._reads.log_time_ns = NOW_NS + ahead_ns
+    archive._read_manifest = lambda: (12, NOW_NS + ahead_ns)
+    found = note({1, 2, 3}, THREE)
+    found.signed.number, found.members = 7, None
+    archive._prepare_move(found, THREE)
+    assert plan.call_args.kwargs["now_ns"] == NOW_NS
+
+
 def test_the_nodes_own_copies_give_the_size_of_a_steps_files(archive, monkeypatch):
     """The copies of epochs 4 and 5 have a quarter of their log's size."""
     monkeypatch.setattr(deletion_room, "largest_step_bytes", lambda *_: 40_000)

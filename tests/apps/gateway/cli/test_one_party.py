@@ -1,6 +1,7 @@
 """Two arguments that name the party who pays must agree."""
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 from tests.apps.gateway.customers.conftest import seller
@@ -51,6 +52,17 @@ def test_an_account_without_its_owners_name_is_compared_with_known_customers(do,
     assert run(*f"{new_key} alice wrong".split()).exit_code == 2
     do(f"{new_key} carol second")
     assert names() == ["first", "second"]
+
+
+def test_an_accounts_name_outranks_an_earlier_key_that_was_a_mistake(do, run):
+    do("principal new dave", "account open dave --unit USD --name purse")
+    mandate = do("mandate give purse bob 50 USD")["mandate"]
+    new_key = f"gateway new-key --mandate {mandate} -k bob --customer"
+    do(f"{new_key} alice mistake")
+    (book,) = Path().rglob("tallystick-book.json")
+    book.write_text(book.read_text().replace('"purse"', '"dave.usd"'))
+    assert "not given by this customer" in run(*f"{new_key} alice again".split()).err
+    assert names() == ["mistake"]
 
 
 @pytest.mark.extended
