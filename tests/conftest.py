@@ -70,6 +70,14 @@ def repository_root() -> Path:
     return ROOT
 
 
+@pytest.fixture
+def no_garbage_collection() -> Generator[None]:
+    """For a test that exhausts the stack, where earlier tests' finalizers would fail to run."""
+    gc.disable()
+    yield
+    gc.enable()
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)  # before the test's time limit starts
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Delays a module that would run across midnight UTC, when budgets and reports start a day."""

@@ -144,6 +144,7 @@ def test_environment_overrides_config_file(tmp_path: Path, monkeypatch: pytest.M
         ("raft_id = " + "[" * 5_000, "node.toml"),
     ],
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_error_names_invalid_setting(tmp_path: Path, text: str, named: str) -> None:
     with pytest.raises(ConfigError, match=named):
         NodeConfig.load(write(tmp_path, text))

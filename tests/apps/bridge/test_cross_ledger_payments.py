@@ -228,6 +228,7 @@ def test_unsuitable_offers_raise_no_route(
         send(alice, via="swift", at_most=PRICE)
 
 
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_hostile_relayer_responses_raise_no_route(
     world: TwoLedgers, monkeypatch: pytest.MonkeyPatch
 ) -> None:

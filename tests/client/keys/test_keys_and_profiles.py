@@ -126,6 +126,7 @@ def test_a_bare_seed_is_a_key_without_principal() -> None:
         ('seed = "', "a = " + "[" * 5_000),
     ],
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_corrupt_key_file_is_rejected(old: str, new: str) -> None:
     text = new_key_file(SEED, "a", PRINCIPAL).encode()
     assert KeyFile.decode(text).principal == PRINCIPAL
@@ -301,6 +302,7 @@ def test_known_environment_variables_match_profile_settings() -> None:
         ("endpoints = " + "[" * 5_000, "Invalid profile"),
     ],
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_invalid_profile_error_names_the_setting(tmp_path: Path, line: str, complaint: str) -> None:
     (tmp_path / "tallystick.toml").write_text(line)
     with pytest.raises(errors.ConfigurationError, match=complaint):

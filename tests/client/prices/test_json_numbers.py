@@ -84,6 +84,7 @@ def test_parse_number_returns_none_for_non_numbers(value: str | bool | list[obje
         b"[" * 100_000,
     ],
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_invalid_catalog_json_is_rejected(data: bytes) -> None:
     with pytest.raises(BookUnreadable):
         parse_json(data)

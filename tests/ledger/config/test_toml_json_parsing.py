@@ -34,6 +34,7 @@ from tallystick_ledger.errors import SavedTextError
         ("a = " + "9" * 5_000, "a number in the file has too many digits"),
     ],
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_toml_error_reports_cause_and_position(text: str, told: str) -> None:
     with pytest.raises(SavedTextError) as caught:
         parse_toml(text)
@@ -70,6 +71,7 @@ def test_toml_error_reports_cause_and_position(text: str, told: str) -> None:
         ("9" * 5_000, "a number in the file has too many digits"),
     ],
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_json_error_reports_cause_and_position(text: str, told: str) -> None:
     with pytest.raises(SavedTextError) as caught:
         parse_json(text)

@@ -237,6 +237,7 @@ def test_malformed_note_of_a_node_or_the_storage_is_ignored(ledger, path, note):
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_malformed_manifest_is_a_typed_error(path):
     content = json.loads((path / CONTENTS_FILE).read_text())
     for text in ("[" * 100_000, json.dumps(content | {"retired": [math.inf]})):

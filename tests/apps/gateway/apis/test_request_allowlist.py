@@ -243,6 +243,7 @@ def test_upstream_streaming_depends_on_route_and_request(route, fields, streams)
     ],
     ids=lambda body: f"{body[:12]}-{len(body)}",
 )
+@pytest.mark.usefixtures("no_garbage_collection")
 def test_invalid_or_expensive_json_is_refused(body):
     with pytest.raises(ApiError) as caught:
         parse_request(body, JsonLimits())
