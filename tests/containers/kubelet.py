@@ -44,6 +44,15 @@ cni.bin_dir = "/usr/lib/cni"
 runtime_type = "io.containerd.runc.v2"
 options.SystemdCgroup = true
 """
+# Runs in the machine's files, but on the host, where it takes seconds instead of many minutes.
+_IMPORT_IMAGES = """set -e
+mount -t proc proc /proc && mount -t tmpfs run /run
+printf 'version = 2\\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]' >/run/containerd.toml
+containerd --config /run/containerd.toml &
+for _ in $(seq 600); do [ -S /run/containerd/containerd.sock ] || sleep 0.1; done
+for each in /root/*.tar; do ctr --namespace k8s.io images import $each && rm $each; done
+kill $! && wait $!
+"""
 _POD_NETWORK = {
     "cniVersion": "0.4.0",
     "name": "pods",
@@ -86,6 +95,8 @@ def _machine_image(directory: Path) -> image.Image:
     image.write(root, "etc/containerd/config.toml", _CONTAINERD)
     image.write(root, "etc/cni/net.d/pods.conf", json.dumps(_POD_NETWORK))
     _save_images(root / "root")
+    namespaces = ("--mount", "--net", "--pid", "--fork")
+    run("unshare", *namespaces, "chroot", root, "sh", "-c", _IMPORT_IMAGES)
     return image.pack(root, "amd64")
 
 
@@ -118,7 +129,6 @@ class Cluster(Workstation):
         machine.type(
             f"ip route add default via {ROUTER_ADDRESS}",
             "systemctl start containerd",
-            "for each in *.tar; do ctr --namespace k8s.io images import $each; done",
             f"systemd-run --unit kubelet kubelet {access} --config=/etc/kubelet.json",
             f"systemd-run --unit kube-proxy kube-proxy {access} --proxy-mode=nftables",
         )
