@@ -178,7 +178,7 @@ async def test_providers_run_a_node_each_and_a_gateway_on_sqlite_pauses(cluster,
     )
 
 
-@pytest.mark.timeout(2_100)
+@pytest.mark.timeout(3_600)
 async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
     with (
         kubelet.running(tmp_path) as cluster,

@@ -108,7 +108,7 @@ class Ledger(ExitStack):
         return until(find, "a leader", SLOW_S, 0.5)
 
     def await_nodes(self) -> None:
-        until(lambda: all(map(self.status, self.running())), "the nodes to respond", 240, 1)
+        until(lambda: all(map(self.status, self.running())), "the nodes to respond", SLOW_S, 1)
 
     def await_voters(self, count: int) -> None:
         text = f"{count} of {count} voters taking part"

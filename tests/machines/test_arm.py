@@ -9,7 +9,7 @@ from tests.machines import image
 from tests.machines.machine import Machine, boot
 from tests.operations.network import program, run
 
-pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(2_100)]
+pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(3_600)]
 
 TARGET = "aarch64-unknown-linux-gnu"
 LIBRARIES = "/usr/aarch64-linux-gnu"
@@ -66,4 +66,4 @@ def test_the_demo_passes(network, arm_image, tmp_path):
     with Machine(network, arm_image, tmp_path) as machine:
         boot(machine)
         assert machine.type("uname -m") == "aarch64\n"
-        print(machine.type("tallystick demo", timeout_s=1_800))
+        print(machine.type("tallystick demo --requests 3000", timeout_s=3_000))

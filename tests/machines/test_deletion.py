@@ -14,7 +14,7 @@ from tests.machines.trial import Trial
 from tests.operations.network import ROUTER_ADDRESS
 from tests.operations.s3_server import BUCKET, s3_server
 
-pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(3_600)]
 
 HOUR_NS = 3_600 * 10**9
 

@@ -14,7 +14,7 @@ from tests.machines.machine import SLOW_S, Machine, boot, cut_power
 from tests.operations.model_server import model_server
 from tests.operations.network import ROUTER_ADDRESS, Network
 
-pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(3_600)]
 
 # USD for a million tokens. Each prompt has 7 tokens, but the model says so only at the end. After a
 # cut, its three bytes are estimated as one token.

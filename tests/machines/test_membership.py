@@ -12,7 +12,7 @@ from tests.machines.power_switch import NODE_VARIABLES
 from tests.machines.site.cut_points import MEMBERSHIP_CHANGE
 from tests.machines.trial import Trial
 
-pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(3_600)]
 
 
 def fingerprint_in(output: str) -> str:

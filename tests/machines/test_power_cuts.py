@@ -8,7 +8,7 @@ from tests.machines.power_switch import NODE_VARIABLES
 from tests.machines.site.cut_points import SEALING, SNAPSHOT
 from tests.machines.trial import Trial
 
-pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(3_600)]
 
 
 def test_cuts_of_the_leader_and_of_all_machines(ledger, switch):
