@@ -1,10 +1,13 @@
 # The shell in which the tests type the manual's commands for a real kubelet. The manual says to
 # repeat a command whose container has not started yet, so `kubectl exec` waits for the container.
+#
+# On the emulated machine, connecting can exceed a command's timeout. Its exit code 5 says that it
+# is safe to retry, so it gets two more attempts.
 set -eu -o pipefail
 shopt -s expand_aliases
 
 kubectl() {
-    local word target=()
+    local word attempt status target=()
     if [ "$1" = exec ]; then
         for word in "$@"; do
             [ "$word" != -- ] || break
@@ -14,5 +17,11 @@ kubectl() {
             sleep 2
         done
     fi
-    command kubectl --namespace "$NAMESPACE" --warnings-as-errors "$@"
+    for attempt in 1 2 3; do
+        command kubectl --namespace "$NAMESPACE" --warnings-as-errors "$@" && return
+        status=$?
+        if [ "$status" != 5 ] || [ "$attempt" = 3 ]; then
+            return "$status"
+        fi
+    done
 }
