@@ -24,7 +24,7 @@ _PROGRAMS = CACHE / "kubelet/bin"
 _PACKAGES = ("containerd", "containernetworking-plugins", "nftables", "conntrack", "iproute2")
 _CONTROLLERS = ("nodelifecycle", "persistentvolume-binder")
 _POD_RANGE = "10.79.0.0/24"
-_CORES = 4  # the sum of the pods' requests
+_CORES = 4  # the pods request 4 cores and 8 GiB
 _VOLUME_COUNT = 6
 _PAUSE_IMAGE = "localhost/pause:test"
 _KUBELET = {
@@ -33,6 +33,10 @@ _KUBELET = {
     "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
     "authorization": {"mode": "AlwaysAllow"},
     "cgroupDriver": "systemd",
+    # Under emulation, the kubelet would spend a fifth of a core on these.
+    "cgroupsPerQOS": False,
+    "enforceNodeAllocatable": [],
+    "localStorageCapacityIsolation": False,
     "clusterDNS": [ROUTER_ADDRESS],
     "clusterDomain": "cluster.local",
 }
@@ -102,7 +106,7 @@ def _machine_image(directory: Path) -> image.Image:
 
 class Cluster(Workstation):
     _shell_script = "kubelet.sh"
-    _timeout_s = 1_200
+    _timeout_s = 1_800
 
     def __init__(self, network: Network, machine: Machine, directory: Path) -> None:
         super().__init__(network, control_plane.start(network, directory, *_CONTROLLERS), directory)
@@ -128,9 +132,10 @@ class Cluster(Workstation):
         access = "--kubeconfig=/etc/kubeconfig"
         machine.type(
             f"ip route add default via {ROUTER_ADDRESS}",
+            "systemctl set-environment GOMAXPROCS=1",  # idle threads of Go would spin
             "systemctl start containerd",
-            f"systemd-run --unit kubelet kubelet {access} --config=/etc/kubelet.json",
-            f"systemd-run --unit kube-proxy kube-proxy {access} --proxy-mode=nftables",
+            f"systemd-run kubelet {access} --config=/etc/kubelet.json --housekeeping-interval=5m",
+            f"systemd-run kube-proxy {access} --proxy-mode=nftables",
         )
 
         def is_schedulable() -> bool:

@@ -71,7 +71,7 @@ class Machine:
         self._emulator = self._network.start(
             ROUTER,
             *(program(emulator), *processor, "-accel", "tcg", "-smp", str(self._cores)),
-            *("-m", f"{2 * self._cores}G", "-rtc", f"base={now:%Y-%m-%dT%H:%M:%S}"),
+            *("-m", f"{2 * self._cores + 1}G", "-rtc", f"base={now:%Y-%m-%dT%H:%M:%S}"),
             *("-nodefaults", "-display", "none", "-no-reboot", "-serial", f"file:{self._console}"),
             *("-kernel", image.kernel, "-initrd", image.initramfs),
             *("-append", f"{_kernel_options()} {names}"),
