@@ -33,10 +33,7 @@ _KUBELET = {
     "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
     "authorization": {"mode": "AlwaysAllow"},
     "cgroupDriver": "systemd",
-    # Under emulation, the kubelet would spend a fifth of a core on these.
-    "cgroupsPerQOS": False,
-    "enforceNodeAllocatable": [],
-    "localStorageCapacityIsolation": False,
+    "localStorageCapacityIsolation": False,  # measuring the pods' files is slow under emulation
     "clusterDNS": [ROUTER_ADDRESS],
     "clusterDomain": "cluster.local",
 }
