@@ -20,6 +20,7 @@ TOKEN_S = 0.05  # the model server's time for each token
 class Callers:
     address: str
     api_key: str
+    token_s: float = TOKEN_S
     costs: list[Decimal] = field(default_factory=list)
     failures: list[tuple[float, Exception]] = field(default_factory=list)
 
@@ -53,10 +54,10 @@ class Callers:
                         await self.stream(http, tokens)
                     except (aiohttp.ClientError, AssertionError) as error:
                         self.failures.append((time.monotonic(), error))
-                        await asyncio.sleep(0.1)
+                        await asyncio.sleep(2 * self.token_s)
 
         async with asyncio.TaskGroup() as group:
             for each in durations_s:
-                group.create_task(repeat(round(each / TOKEN_S)))
+                group.create_task(repeat(round(each / self.token_s)))
             yield
             stop.set()
