@@ -51,7 +51,7 @@ mount -t proc proc /proc && mount -t tmpfs run /run
 printf 'version = 2\\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]' >/run/containerd.toml
 containerd --config /run/containerd.toml &
 for _ in $(seq 600); do [ -S /run/containerd/containerd.sock ] || sleep 0.1; done
-for each in /root/*.tar; do ctr --namespace k8s.io images import $each && rm $each; done
+for each in /var/tmp/*.tar; do ctr --namespace k8s.io images import $each && rm $each; done
 kill $! && wait $!
 """
 _POD_NETWORK = {
@@ -95,7 +95,7 @@ def _machine_image(directory: Path) -> image.Image:
     image.write(root, "etc/kubelet.json", json.dumps(_KUBELET))
     image.write(root, "etc/containerd/config.toml", _CONTAINERD)
     image.write(root, "etc/cni/net.d/pods.conf", json.dumps(_POD_NETWORK))
-    _save_images(root / "root")
+    _save_images(root / "var/tmp")
     namespaces = ("--mount", "--net", "--pid", "--fork")
     run("unshare", *namespaces, "chroot", root, "sh", "-c", _IMPORT_IMAGES)
     return image.pack(root, "amd64")

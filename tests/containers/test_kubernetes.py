@@ -29,6 +29,7 @@ MONEY = [
 ]
 # Longer than the pause before SIGTERM and the default `stop_after_s` together.
 LONG_CALL_S = 36
+BUSY_CODES = ("gateway_overloaded", "payments_unavailable", "database_unavailable")
 
 
 @pytest.fixture
@@ -199,7 +200,8 @@ async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
                 finished = (f"kubectl rollout status statefulset/{x}" for x in ("node", "gateway"))
                 await cluster.type("shop", *RESTART, *finished)
         print(f"{len(callers.costs)} calls were paid, and {len(callers.failures)} failed.")
-        print(*{repr(error) for _, error in callers.failures}, sep="\n")
+        failures = {repr(error) for _, error in callers.failures}
+        assert not {each for each in failures if not any(code in each for code in BUSY_CODES)}
         assert len(callers.costs) == len(model.asked) > 5
         await check_balance(cluster, "shop", callers)
         after = cluster.items("/api/v1/pods")
