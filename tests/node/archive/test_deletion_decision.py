@@ -227,19 +227,23 @@ def archive(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("applied", "signed", "lag_ns", "last_usable"),
+    ("applied", "signed", "log_ahead_ns", "lag_ns", "last_usable"),
     [
-        (THREE, 7, HOUR_NS, 7),
-        (THREE, 12, 0, 9),
-        (THREE, 7, HOUR_NS + 1, None),
-        (WITH_LEARNER, 7, 0, None),
+        (THREE, 7, 0, HOUR_NS, 7),
+        (THREE, 12, 0, 0, 9),
+        (THREE, 7, 0, HOUR_NS + 1, None),
+        (WITH_LEARNER, 7, 0, 0, None),
+        # The log ages by the node's clock, and not by log time.
+        (THREE, 7, -48 * HOUR_NS, 0, 7),
+        (THREE, 7, 60 * 24 * HOUR_NS, 0, 7),
     ],
 )
 def test_a_step_is_planned_only_if_nothing_blocks_it(
-    archive, monkeypatch, applied, signed, lag_ns, last_usable
+    archive, monkeypatch, applied, signed, log_ahead_ns, lag_ns, last_usable
 ):
     monkeypatch.setattr(node_archive.BaseMove, "plan", plan := Mock())
-    archive._read_manifest = lambda: (12, NOW_NS - lag_ns)
+    log_time_ns = archive._reads.log_time_ns = NOW_NS + log_ahead_ns
+    archive._read_manifest = lambda: (12, log_time_ns - lag_ns)
     found = note({1, 2, 3}, THREE)
     found.signed.number, found.members = signed, None
     step = archive._prepare_move(found, applied)
@@ -249,17 +253,6 @@ def test_a_step_is_planned_only_if_nothing_blocks_it(
     else:
         assert step is plan.return_value
         assert plan.call_args.kwargs == {"signed": last_usable, "keep_days": 100, "now_ns": NOW_NS}
-
-
-@pytest.mark.parametrize("ahead_ns", [-48 * HOUR_NS, 60 * 24 * HOUR_NS])
-def test_log_ages_by_the_nodes_clock_and_not_by_log_time(archive, monkeypatch, ahead_ns):
-    monkeypatch.setattr(node_archive.BaseMove, "plan", plan := Mock())
-    archive._reads.log_time_ns = NOW_NS + ahead_ns
-    archive._read_manifest = lambda: (12, NOW_NS + ahead_ns)
-    found = note({1, 2, 3}, THREE)
-    found.signed.number, found.members = 7, None
-    archive._prepare_move(found, THREE)
-    assert plan.call_args.kwargs["now_ns"] == NOW_NS
 
 
 def test_the_nodes_own_copies_give_the_size_of_a_steps_files(archive, monkeypatch):
