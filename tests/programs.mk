@@ -175,9 +175,7 @@ $(CHDB)/.stamp:
 # --- For test-containers --------------------------------------------------------------------------
 
 $(CONTAINERS)/.stamp-debian:
-	@for program in buildah debootstrap ip nft bwrap; do \
-		command -v $$program >/dev/null || { \
-			echo "These tests need $$program. Run .ci/install-packages" >&2; exit 1; }; done
+	$(call require_programs,buildah debootstrap ip nft bwrap)
 	@echo "==> Debian, as a stand-in for the base images"
 	@rm -rf --one-file-system $(@D)/debian && mkdir -p $(@D)
 	@unshare --mount debootstrap --variant=minbase \
