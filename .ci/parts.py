@@ -28,9 +28,12 @@ EXTERNAL_DATA: Final = os.environ.get("EXTERNAL_DATA") or "../shared"
 LARGE_FOLDERS: Final = ("apps", "cli", "cluster", "differential", "node", "simulator")
 OTHER_FOLDERS: Final = " ".join(f"--ignore=tests/{each}" for each in LARGE_FOLDERS)
 # The tests on emulated machines would exceed one part's time.
-CHANGES: Final = ("tests/machines/test_membership.py", "tests/machines/test_deletion.py")
-ARM: Final = "tests/machines/test_arm.py"
-POWER_CUTS: Final = " ".join(["tests/machines", *(f"--ignore={each}" for each in (*CHANGES, ARM))])
+LONG_MACHINE_TESTS: Final = {
+    "power-cuts-in-changes": "tests/machines/test_membership.py",
+    "power-cuts-in-deletion": "tests/machines/test_deletion.py",
+    "arm": "tests/machines/test_arm.py",
+}
+OTHER_MACHINE_TESTS: Final = " ".join(f"--ignore={each}" for each in LONG_MACHINE_TESTS.values())
 # The arguments of `make` for each part.
 PARTS: Final = {
     "quick": "demo test test-stored",
@@ -46,9 +49,8 @@ PARTS: Final = {
     "operations": "test-operations",
     "containers": "test-containers PYTEST_FLAGS=\"-k 'not real_kubelet'\"",
     "kubelet": "test-containers PYTEST_FLAGS='-rP -k real_kubelet'",
-    "power-cuts": f"test-machines TESTS='{POWER_CUTS}'",
-    "power-cuts-in-changes": f"test-machines TESTS='{' '.join(CHANGES)}'",
-    "arm": f"test-machines TESTS={ARM}",
+    "power-cuts": f"test-machines TESTS='tests/machines {OTHER_MACHINE_TESTS}'",
+    **{part: f"test-machines TESTS={path}" for part, path in LONG_MACHINE_TESTS.items()},
     "external": f"test-external EXTERNAL_DATA={shlex.quote(EXTERNAL_DATA)}",
     "fuzzers": "fuzz-again",
     "ageing": "test-ageing",
