@@ -24,6 +24,7 @@ class PowerSwitch(socketserver.TCPServer):
         super().__init__((ROUTER_ADDRESS, PORT), socketserver.BaseRequestHandler)
         self.has_cut = threading.Event()
         self._plan = None
+        self._cutting = threading.Condition()
 
     def cut_at(
         self,
@@ -39,6 +40,17 @@ class PowerSwitch(socketserver.TCPServer):
         self.has_cut.clear()
         self._plan = step, machines, {each.address: occurrence for each in watched or machines}
 
+    @contextmanager
+    def postponed(self) -> Iterator[None]:
+        """In this body, a node that reaches the step waits there until `allow_cut` is called."""
+        with self._cutting:
+            yield
+
+    def allow_cut(self, timeout_s: float) -> bool:
+        """Waits for the cut, and returns whether it has happened."""
+        with self._cutting:
+            return self._cutting.wait_for(self.has_cut.is_set, timeout_s)
+
     def finish_request(self, request, client_address) -> None:
         request.settimeout(5)
         try:
@@ -52,8 +64,10 @@ class PowerSwitch(socketserver.TCPServer):
             remaining[address] -= 1
             if not remaining[address]:
                 self._plan = None
-                cut_power(*machines)
-                self.has_cut.set()
+                with self._cutting:
+                    cut_power(*machines)
+                    self.has_cut.set()
+                    self._cutting.notify_all()
 
 
 @contextmanager
