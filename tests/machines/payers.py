@@ -2,6 +2,7 @@
 
 import itertools
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -48,6 +49,11 @@ class Payers:
     def await_more(self, count: int) -> None:
         goal = len(self.acknowledged) + count
         until(lambda: self._raise_errors() or len(self.acknowledged) >= goal, "payments", SLOW_S)
+
+    def await_load(self) -> None:
+        """Waits for a few payments, but only briefly: a waiting node can keep them in flight."""
+        goal, deadline_s = len(self.acknowledged) + _PAYER_COUNT, time.monotonic() + 10
+        until(lambda: len(self.acknowledged) >= goal or time.monotonic() > deadline_s, "the load")
 
     def postings(self) -> list[tuple[int, int]]:
         """Returns the amount and sequence number of each payment in the ledger."""

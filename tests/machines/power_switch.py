@@ -22,7 +22,7 @@ class PowerSwitch(socketserver.TCPServer):
 
     def __init__(self) -> None:
         super().__init__((ROUTER_ADDRESS, PORT), socketserver.BaseRequestHandler)
-        self.has_cut = threading.Event()
+        self.has_cut = False
         self._plan = None
         self._cutting = threading.Condition()
 
@@ -37,7 +37,7 @@ class PowerSwitch(socketserver.TCPServer):
 
         By default, all of them are watched.
         """
-        self.has_cut.clear()
+        self.has_cut = False
         self._plan = step, machines, {each.address: occurrence for each in watched or machines}
 
     @contextmanager
@@ -49,7 +49,7 @@ class PowerSwitch(socketserver.TCPServer):
     def allow_cut(self, timeout_s: float) -> bool:
         """Waits for the cut, and returns whether it has happened."""
         with self._cutting:
-            return self._cutting.wait_for(self.has_cut.is_set, timeout_s)
+            return self._cutting.wait_for(lambda: self.has_cut, timeout_s)
 
     def finish_request(self, request, client_address) -> None:
         request.settimeout(5)
@@ -66,7 +66,7 @@ class PowerSwitch(socketserver.TCPServer):
                 self._plan = None
                 with self._cutting:
                     cut_power(*machines)
-                    self.has_cut.set()
+                    self.has_cut = True
                     self._cutting.notify_all()
 
 

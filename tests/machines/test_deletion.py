@@ -49,9 +49,10 @@ def pass_a_day(trial: Trial, behind_ns: memoryview) -> None:
 def cut_during_deletion(trial: Trial, step: str, behind_ns: memoryview) -> None:
     with trial.switch.postponed():  # a step can be due while the test still sets the clocks
         trial.switch.cut_at(step, trial.machines)
-        while not trial.switch.has_cut.is_set():
+        while not trial.switch.has_cut:
             pass_a_day(trial, behind_ns)
             with trial.payers.paying(pause_s=0.5):  # the emulated writer must keep up
+                trial.payers.await_load()
                 if trial.switch.allow_cut(60):
                     trial.restore_power(*trial.machines)
     trial.check(f"all, {step}")

@@ -61,7 +61,7 @@ class Trial:
             self.await_some_payments()
             self.switch.cut_at(step, self.machines, occurrence, watched)
             cause()
-            assert self.switch.has_cut.wait(SLOW_S), f"no node has reached: {step}"
+            assert self.switch.allow_cut(SLOW_S), f"no node has reached: {step}"
             self.restore_power(*self.machines)
         self.check(f"all, {step}")
 
