@@ -119,7 +119,8 @@ def lead_runs_a_team(shop, seller, lead, folder):
     total = spent + other + shop.cost(key)
 
     click(lead, "link", "Statement")
-    wait_for(lambda: lead.reload() and steps(tile(lead, "Total")) == total, "the last charge")
+    usage = lead.locator(".sum", has_text="Total net usage")
+    wait_for(lambda: lead.reload() and exact_steps(usage.inner_text()) == total, "the last charge")
     lead.evaluate("window.print = () => (window.isPrinted = true); 0")
     lead.get_by_role("button", name="Print").click()
     assert lead.evaluate("window.isPrinted")
