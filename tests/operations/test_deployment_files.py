@@ -10,7 +10,6 @@ from pathlib import Path
 from string import Template
 
 import pytest
-from tests.cluster.nodes import until
 from tests.manual import section
 from tests.operations.network import program, run
 
@@ -71,9 +70,9 @@ def test_the_backup_units_command_backs_up_with_the_files_that_the_manual_names(
         run(tallystick, "key", "add", "auditor", "--scope", "audit", cwd=ledger.directory)
         shutil.copytree(ledger.directory, home, ignore=shutil.ignore_patterns("keys", "node-*"))
         shutil.copy(ledger.directory / "keys/auditor.key", home)
-        with subprocess.Popen(command, cwd="/") as service:
+        with subprocess.Popen(command, cwd="/", stdout=subprocess.PIPE, text=True) as service:
             try:
-                until((archive / "backup.json").exists, "the first backup")
+                assert service.stdout.readline().startswith("Complete up to record")
             finally:
                 service.terminate()
     assert service.returncode == 0
