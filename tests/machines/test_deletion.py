@@ -58,6 +58,15 @@ def cut_during_deletion(trial: Trial, step: str, behind_ns: memoryview) -> None:
     trial.check(f"all, {step}")
 
 
+def await_deletion_on_each_node(ledger: Ledger) -> None:
+    """Only the first node to reach a step causes its cut, so the others can be steps behind."""
+
+    def have_deleted() -> bool:
+        return all(each and each.first_local_ns for each in map(ledger.status, ledger.machines))
+
+    until(have_deleted, "each node to delete old log", SLOW_S, 1)
+
+
 def test_cuts_during_the_deletion_of_old_log(ledger, switch, tmp_path_factory):
     bucket = s3_server(tmp_path_factory.mktemp("bucket"), ROUTER_ADDRESS, is_public=True)
     with bucket, earlier_clock(30 * 86_400) as behind_ns:
@@ -75,5 +84,5 @@ def test_cuts_during_the_deletion_of_old_log(ledger, switch, tmp_path_factory):
             pass_a_day(trial, behind_ns)
         for step in DELETING[1:]:
             cut_during_deletion(trial, step, behind_ns)
-        assert all(ledger.status(each).first_local_ns for each in ledger.machines)
+        await_deletion_on_each_node(ledger)
         ledger.command("status --check --digest")
