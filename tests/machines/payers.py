@@ -1,6 +1,7 @@
 """Payers outside the machines, who write down each payment that the ledger acknowledges."""
 
 import itertools
+import math
 import threading
 import time
 from collections import Counter
@@ -25,7 +26,7 @@ class Payers:
         self.acknowledged: dict[int, int] = {}
         self._payer, self._payee = ledger.client("acme", valid_for_s=300), ledger.client("shop")
         self._amounts, self._is_stopping = itertools.count(1), threading.Event()
-        self._calls = []
+        self._calls, self._sent_at_s = [], {}
 
     @contextmanager
     def paying(self, pause_s: float = 0) -> Iterator[None]:
@@ -46,14 +47,20 @@ class Payers:
         """Starts no more payments. Those in flight go on."""
         self._is_stopping.set()
 
-    def await_more(self, count: int) -> None:
-        goal = len(self.acknowledged) + count
-        until(lambda: self._raise_errors() or len(self.acknowledged) >= goal, "payments", SLOW_S)
+    @property
+    def have_stopped(self) -> bool:
+        return all(each.done() for each in self._calls)
 
-    def await_load(self) -> None:
-        """Waits for a few payments, but only briefly: a waiting node can keep them in flight."""
-        goal, deadline_s = len(self.acknowledged) + _PAYER_COUNT, time.monotonic() + 10
-        until(lambda: len(self.acknowledged) >= goal or time.monotonic() > deadline_s, "the load")
+    def await_more(self, count: int, or_in_flight_s: float = math.inf) -> None:
+        """Waits for `count` more acknowledgments, or until a payment is that long in flight."""
+        goal = len(self.acknowledged) + count
+
+        def is_done() -> bool:
+            self._raise_errors()
+            oldest_s = min(self._sent_at_s.copy().values(), default=math.inf)
+            return len(self.acknowledged) >= goal or time.monotonic() - oldest_s > or_in_flight_s
+
+        until(is_done, "payments", SLOW_S)
 
     def postings(self) -> list[tuple[int, int]]:
         """Returns the amount and sequence number of each payment in the ledger."""
@@ -74,10 +81,12 @@ class Payers:
         while not self._is_stopping.wait(pause_s):
             amount = next(self._amounts)
             key = f"payment-{amount}" if has_key else None
+            self._sent_at_s[amount] = time.monotonic()
             paid = self._payer.payments.transfer(
                 "acme.USD", "shop.USD", amount, idempotency_key=key
             )
             self.acknowledged[amount] = paid.sequence
+            del self._sent_at_s[amount]
 
     def _raise_errors(self) -> None:
         for each in self._calls:

@@ -46,15 +46,24 @@ def pass_a_day(trial: Trial, behind_ns: memoryview) -> None:
     until(have_the_time, "the clocks", SLOW_S)
 
 
+def pay_for_a_minute_or_until_the_cut(trial: Trial) -> None:
+    """A node that waits at the step can keep payments in flight until the cut is allowed."""
+    payers, switch = trial.payers, trial.switch
+    with payers.paying(pause_s=0.5):  # the emulated writer must keep up
+        payers.await_more(6, or_in_flight_s=10)
+        switch.allow_cut(60)
+        payers.stop()
+        until(lambda: switch.allow_cut(0.1) or payers.have_stopped, "the last payments", SLOW_S)
+        if switch.has_cut:
+            trial.restore_power(*trial.machines)
+
+
 def cut_during_deletion(trial: Trial, step: str, behind_ns: memoryview) -> None:
     with trial.switch.postponed():  # a step can be due while the test still sets the clocks
         trial.switch.cut_at(step, trial.machines)
         while not trial.switch.has_cut:
             pass_a_day(trial, behind_ns)
-            with trial.payers.paying(pause_s=0.5):  # the emulated writer must keep up
-                trial.payers.await_load()
-                if trial.switch.allow_cut(60):
-                    trial.restore_power(*trial.machines)
+            pay_for_a_minute_or_until_the_cut(trial)
     trial.check(f"all, {step}")
 
 
