@@ -215,7 +215,8 @@ def test_a_claim_is_shown_until_a_top_up_pays_it(sqlite_shop):
         shop.pass_seconds(LONG)
         treasury.units.set_credit_limit("USD", customer.account, 0)
         shop.finish(lines)
-    assert "add funds" in shop.chat(customer).json()["error"]["message"]
+    # A call gets general advice if the gateway needs more than `CLAIM_WAIT_S` to find the cause.
+    eventually(lambda: "add funds" in shop.chat(customer).json()["error"]["message"])
     (claim,) = shop.request("/v1/balance", customer.api_key).json()["claims"]
     assert claim["owed"] == "0.00402"
     assert "0.00402, in open claims" in shop.run(f"gateway customer show {customer.name}")
