@@ -75,9 +75,20 @@ def running():
             client.status(linearizable=True, deadline_s=60)
         yield node
         # Work that is abandoned halfway would keep the store locked in this process.
-        rounds = partial(node.metrics.registry.get_sample_value, "tallystick_archive_rounds_total")
-        if (before := rounds()) is not None:  # None without an archive
-            until(lambda: rounds() >= before + 2, "the node is idle")
+        _await_whole_round(node)
+
+
+def _await_whole_round(node):
+    """A round takes every step of deletion that is due, so the time limit applies to each step."""
+    rounds = partial(node.metrics.registry.get_sample_value, "tallystick_archive_rounds_total")
+    if (before := rounds()) is None:  # the node has no archive
+        return
+
+    def is_idle_or_past(base):
+        return rounds() >= before + 2 or node.store.base != base
+
+    while rounds() < before + 2:
+        until(partial(is_idle_or_past, node.store.base), "the node is idle or deletes")
 
 
 def publish(node):
