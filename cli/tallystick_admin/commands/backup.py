@@ -51,6 +51,7 @@ from tallystick_node.limits import ARCHIVE_POLL_S, EPOCHS_DROPPED_A_STEP
 from tallystick_node.object_store.locations import open_location
 from tallystick_node.object_store.storage import (
     CONTENTS_FILE,
+    IN_USE,
     DirectoryStorage,
     Storage,
     StorageError,
@@ -166,13 +167,14 @@ def backup(
             raise ConfigurationError(
                 "The profile has no genesis file, which is needed for the nodes' public keys."
             )
-        if repairs or copies or accept_loss:
+        if is_repair := bool(repairs or copies or accept_loss):
             _create_if_new(storage, opened.client.genesis)
             _repair(opened.client, storage, rate, copies, quorum, accept_loss=accept_loss)
         found = _open(storage, opened.client.genesis)
         before = found.contents
         if not follow:
-            _copy_and_report(opened.client, found, Throttle(rate * MIB), quorum)
+            extend = _copy_unless_in_use if is_repair else _copy_and_report
+            extend(opened.client, found, Throttle(rate * MIB), quorum)
     if follow:
         Follower(options, found, Throttle(rate * MIB), quorum, every).run()
     else:
@@ -357,6 +359,18 @@ def _print_repaired(names: Sequence[str]) -> None:
 
 def _notify(text: str) -> None:
     typer.echo(f"tallystick: {for_terminal(text)}", err=True)
+
+
+def _copy_unless_in_use(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:
+    """Extends a repaired backup, or leaves that to a running writer, such as `--follow`."""
+    try:
+        _copy_and_report(client, found, pace, quorum)
+    except CommandFailed as error:
+        if str(error.__cause__) != IN_USE:
+            raise
+        with command_errors(), found.pinned():
+            found.require_files()
+        _notify(f"the repair is finished. New log is not copied, because {IN_USE}")
 
 
 def _copy_and_report(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:

@@ -284,3 +284,18 @@ def test_a_plain_backup_is_restored_without_its_manifest(site):
     with running():
         site.require_balance()
         assert run(f"backup plain {AS_AUDITOR}")["cosigners"] == [1]
+
+
+@pytest.mark.usefixtures("site")
+def test_a_repair_succeeds_while_the_writer_holds_the_archive():
+    extend = f"backup archive {AS_AUDITOR}"
+    repair = f"{extend} --repair --copy {NODE}/db"
+    (epoch,) = ARCHIVE.glob("epochs/*05-*.epoch")
+    content = epoch.read_bytes()
+    with running(), Backup(ARCHIVE).lock():
+        epoch.unlink()
+        assert run(repair)["added"] == 0
+        assert epoch.read_bytes() == content
+        assert "another process is writing" in attempt(extend)
+        remove("epochs/*02-*.epoch")  # which the node has deleted
+        assert "--accept-loss" in attempt(repair)
