@@ -52,6 +52,7 @@ from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Authenticator, Caller
+from tallystick_node.clients.grpc_server import PUSHBACK_KEY
 from tallystick_node.clients.rows_service import RowService
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -68,6 +69,8 @@ class Manner(Enum):
     DROP_ANSWER = auto()  # commits, then aborts the call
     BREAK = auto()  # aborts the call without committing
     CANCEL = auto()  # as gRPC does when its backlog of new calls is full
+    LOSE_STATUS = auto()  # commits, then fails as grpcio does if the call ends during a write
+    PUSH_BACK = auto()  # as a node rejects a new stream above its quota of calls
     HANG = auto()  # neither commits nor responds
     COMMIT_AND_HANG = auto()
     UNAVAILABLE = auto()  # code 14, without committing
@@ -81,10 +84,18 @@ class Manner(Enum):
     DENY = auto()
 
 
+_COMMITTING = {
+    Manner.DROP_ANSWER,
+    Manner.LOSE_STATUS,
+    Manner.COMMIT_AND_HANG,
+    Manner.COMMIT_UNAVAILABLE,
+}
 _ABORTS = {
     Manner.DROP_ANSWER: (grpc.StatusCode.UNAVAILABLE, "the connection broke"),
     Manner.BREAK: (grpc.StatusCode.UNAVAILABLE, "the connection broke"),
     Manner.CANCEL: (grpc.StatusCode.CANCELLED, "CANCELLED"),
+    Manner.LOSE_STATUS: (grpc.StatusCode.INTERNAL, "Internal error from Core"),
+    Manner.PUSH_BACK: (grpc.StatusCode.RESOURCE_EXHAUSTED, "busy", ((PUSHBACK_KEY, "1"),)),
     Manner.DENY: (grpc.StatusCode.PERMISSION_DENIED, "not you"),
 }
 
@@ -404,7 +415,7 @@ class FakeNode:
         self, manner: Manner, message: bytes, context: Context
     ) -> wire.SubmitResponse:
         ledger = self.cluster.ledger
-        if manner in {Manner.DROP_ANSWER, Manner.COMMIT_AND_HANG, Manner.COMMIT_UNAVAILABLE}:
+        if manner in _COMMITTING:
             ledger.submit(message)
         if manner in {Manner.HANG, Manner.COMMIT_AND_HANG}:
             await asyncio.Event().wait()

@@ -100,6 +100,8 @@ class PersistentStream:
         except (asyncio.InvalidStateError, grpc.aio.UsageError):
             raise_rpc_error(grpc.StatusCode.UNAVAILABLE, _ENDED)
         except grpc.aio.AioRpcError as error:
+            # If the call ends during the write, grpcio may replace its status with INTERNAL
+            # (grpc/grpc#36066). That can hide a rejection, but does not prove one.
             self._is_refused = error.code() is grpc.StatusCode.UNIMPLEMENTED or _PUSHBACK_KEY in (
                 error.trailing_metadata() or ()
             )

@@ -2,13 +2,12 @@
 
 import asyncio
 
+import grpc
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
-from tests.client.transport.grpc_server import Server
 
 from tallystick import limits
-from tallystick.transport.nodes import Node
 from tallystick_proto.transport import wire
 
 
@@ -41,30 +40,53 @@ async def test_payment_on_a_broken_stream_is_made_once(
     monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
     leader = market.cluster.nodes[0]
     await _pay(market)
-    for manner in (Manner.DROP_ANSWER, Manner.BREAK):
+    for manner in (Manner.DROP_ANSWER, Manner.BREAK, Manner.LOSE_STATUS):
         await _pay(market)
         assert leader.streams == 1
         leader.manners.append(manner)
         await _pay(market)
         assert not leader.manners
-    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 5
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 7
 
 
-async def test_client_falls_back_to_unary_calls_without_stream_support() -> None:
-    answered: list[bytes] = []
+async def test_client_falls_back_to_unary_calls_without_stream_support(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Uses a whole client, because gRPC sometimes loses the rejection and only a retry can help."""
+    monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
+    monkeypatch.setattr(wire, "SUBMIT_STREAM_METHOD", f"/{wire.SERVICE}/Unimplemented")
+    async with market.new_client() as client:
+        stream = client._connection.pool.target._persistent_stream
+        for _ in range(10):
+            await client.payments.transfer(*market.accounts, 1)
+        assert not stream.is_worthwhile
+    assert market.earned == len(market.cluster.nodes[0].messages) == 10
 
-    async def submit(request: bytes, context: object) -> bytes:
-        del context
-        answered.append(request)
-        return wire.encode_submit_response(wire.SubmitResponse(bytes(32)))
 
-    async with Server({"Submit": submit}) as address:
-        node = Node(address, None)
-        await node.connect(30)
-        for _ in range(3):
-            assert (await node.submit(b"an envelope", timeout=30)).outcomes == bytes(32)
-        assert len(answered) == 3
-        await node.close()
+async def test_a_message_on_a_stream_above_the_quota_is_sent_as_a_unary_call(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
+    leader = market.cluster.nodes[0]
+    await _pay(market)
+    leader.manners.append(Manner.PUSH_BACK)
+    await market.client._connection.pool.target.submit(market.payment().envelope, timeout=30)
+    assert market.earned == 2
+    assert len(leader.messages) == 3
+
+
+async def test_a_message_whose_status_was_lost_is_not_treated_as_unsent(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
+    leader = market.cluster.nodes[0]
+    await _pay(market)
+    await _pay(market)
+    assert leader.streams == 1
+    leader.manners.append(Manner.LOSE_STATUS)
+    with pytest.raises(grpc.aio.AioRpcError, match="Internal error from Core"):
+        await market.client._connection.pool.target.submit(market.payment().envelope, timeout=30)
+    assert market.earned == len(leader.messages) == 3
 
 
 @pytest.mark.thorough
