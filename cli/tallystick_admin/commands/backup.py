@@ -51,10 +51,10 @@ from tallystick_node.limits import ARCHIVE_POLL_S, EPOCHS_DROPPED_A_STEP
 from tallystick_node.object_store.locations import open_location
 from tallystick_node.object_store.storage import (
     CONTENTS_FILE,
-    IN_USE,
     DirectoryStorage,
     Storage,
     StorageError,
+    StorageInUseError,
 )
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.process_setup import processor_count
@@ -366,11 +366,11 @@ def _copy_unless_in_use(client: Client, found: Backup, pace: Throttle, quorum: i
     try:
         _copy_and_report(client, found, pace, quorum)
     except CommandFailed as error:
-        if str(error.__cause__) != IN_USE:
+        if not isinstance(error.__cause__, StorageInUseError):
             raise
         with command_errors(), found.pinned():
             found.require_files()
-        _notify(f"the repair is finished. New log is not copied, because {IN_USE}")
+        _notify(f"the repair is finished. New log is not copied, because {error.__cause__}")
 
 
 def _copy_and_report(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:

@@ -28,9 +28,9 @@ from typing import IO, Any, Final
 
 from tallystick_node.object_store.storage import (
     CONTENTS_FILE,
-    IN_USE,
     NoConditionalWritesError,
     StorageError,
+    StorageInUseError,
 )
 from tallystick_node.peers.identity import GENESIS_FILE
 from tallystick_proto.transport.s3 import S3Client, S3Error
@@ -43,7 +43,7 @@ _MAX_SMALL_FILE_BYTES: Final = 64 * 1024 * 1024
 _WRONG_ETAG: Final = f'"{"0" * 32}"'
 
 
-class _ConflictError(StorageError):
+class _ConflictError(StorageInUseError):
     """The condition of a write was not met."""
 
 
@@ -53,9 +53,9 @@ def _translate_errors() -> Iterator[None]:
         yield
     except S3Error as error:
         if error.code == "PreconditionFailed":
-            raise _ConflictError(IN_USE) from None
+            raise _ConflictError from None
         if error.code == "ConditionalRequestConflict":
-            raise StorageError(IN_USE) from None
+            raise StorageInUseError from None
         raise StorageError(str(error)) from None
 
 
@@ -181,7 +181,7 @@ class Bucket:
         if stored == body:
             return stored_etag
         if stored_etag != etag:
-            raise StorageError(IN_USE)
+            raise StorageInUseError
         if not self._quotes_etags:
             raise NoConditionalWritesError("rejects valid")
         # The condition was true. Some Ceph servers match only ETags without quotes.

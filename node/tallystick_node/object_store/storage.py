@@ -25,6 +25,13 @@ class StorageError(NodeError):
     """A backup's storage is unreachable or in use. This does not mean that it is damaged."""
 
 
+class StorageInUseError(StorageError):
+    """Another process holds a backup's lock, or has changed a file that this one would replace."""
+
+    def __init__(self, message: str = IN_USE) -> None:
+        super().__init__(message)
+
+
 class NoConditionalWritesError(StorageError):
     """A bucket's server cannot keep concurrent writers apart. `flaw` says what it does instead."""
 
@@ -113,7 +120,7 @@ class DirectoryStorage:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError as error:
-                raise StorageError(IN_USE) from error
+                raise StorageInUseError from error
             yield
         finally:
             os.close(descriptor)

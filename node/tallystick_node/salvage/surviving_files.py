@@ -11,10 +11,9 @@ from tallystick_node.epochs.excerpts import excerpted_file, read_excerpt
 from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.object_store.storage import (
     CONTENTS_FILE,
-    IN_USE,
     DirectoryStorage,
     Storage,
-    StorageError,
+    StorageInUseError,
 )
 from tallystick_node.peers.identity import GENESIS_FILE
 
@@ -108,13 +107,13 @@ class SurvivingFiles(DirectoryStorage):
         """Writes the changes to `original`, the manifest last, and returns their paths.
 
         Raises:
-            StorageError: A writer has changed the manifest that this would replace.
+            StorageInUseError: A writer has changed the manifest that this would replace.
         """
         paths = sorted(self._changed, key=lambda x: (x != GENESIS_FILE, x == CONTENTS_FILE, x))
         has_manifest = CONTENTS_FILE in paths
         with self.original.lock() if has_manifest else nullcontext():
             if has_manifest and self.has_new_manifest():
-                raise StorageError(IN_USE)
+                raise StorageInUseError
             for path in paths:
                 self._commit_file(path)
                 self._changed.remove(path)
