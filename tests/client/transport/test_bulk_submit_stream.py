@@ -72,6 +72,8 @@ async def test_send_blocks_when_the_stream_window_is_full(market: Market) -> Non
     [
         Manner.DROP_ANSWER,
         Manner.BREAK,
+        Manner.LOSE_STATUS,
+        Manner.PUSH_BACK,
         Manner.UNAVAILABLE,
         Manner.COMMIT_UNAVAILABLE,
         Manner.OVERLOADED,
