@@ -24,6 +24,7 @@ from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.errors import NodeError
+from tallystick_node.object_store.storage import StorageInUseError
 from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle
 
@@ -64,9 +65,20 @@ def extend_archive(
         if backup.contents.epoch is None:
             writer.amend(replace(backup.contents, epoch=LastEpoch()))
             writer.roll_back()
-        copied = back_up(
-            client, backup, writer, pace, quorum=quorum, on_copied=on_copied, on_commit=on_commit
-        )
+        try:
+            copied = back_up(
+                client,
+                backup,
+                writer,
+                pace,
+                quorum=quorum,
+                on_copied=on_copied,
+                on_commit=on_commit,
+            )
+        except StorageInUseError:
+            if failures:  # a caller may tolerate the conflict, which must not hide a failed audit
+                raise failures[0] from None
+            raise
         build()
         if is_done and not failures:
             writer.merge_small_files()

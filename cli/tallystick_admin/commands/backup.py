@@ -70,6 +70,10 @@ _UNSIGNED: Final = (
     "by no node: the newest records are valid, but only --signed files can confirm them"
 )
 
+_LEFT_TO_WRITER: Final = (
+    "The repair is finished. Any later records are left to another process that is writing to this "
+    "backup."
+)
 _NO_SIGNED_START: Final = (
     "This archive cannot be restored until a majority has signed its epochs. Set `url` in each "
     "node's [archive] section to this archive, and run `backup --follow`."
@@ -172,13 +176,15 @@ def backup(
             _repair(opened.client, storage, rate, copies, quorum, accept_loss=accept_loss)
         found = _open(storage, opened.client.genesis)
         before = found.contents
-        if not follow:
-            extend = _copy_unless_in_use if is_repair else _copy_and_report
-            extend(opened.client, found, Throttle(rate * MIB), quorum)
+        pace, warnings = Throttle(rate * MIB), list[str]()
+        if is_repair and not follow:
+            warnings = _copy_unless_in_use(opened.client, found, pace, quorum)
+        elif not follow:
+            _copy_and_report(opened.client, found, pace, quorum)
     if follow:
-        Follower(options, found, Throttle(rate * MIB), quorum, every).run()
+        Follower(options, found, pace, quorum, every).run()
     else:
-        options.print(_build_report(found, found.contents.tree.size - before.tree.size))
+        options.print(_build_report(found, found.contents.tree.size - before.tree.size, warnings))
 
 
 def _add_from(
@@ -361,8 +367,13 @@ def _notify(text: str) -> None:
     typer.echo(f"tallystick: {for_terminal(text)}", err=True)
 
 
-def _copy_unless_in_use(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:
-    """Extends a repaired backup, or leaves that to a running writer, such as `--follow`."""
+def _copy_unless_in_use(
+    client: Client, found: Backup, pace: Throttle, quorum: int | None
+) -> list[str]:
+    """Extends a repaired backup, or leaves that to a running writer, such as `--follow`.
+
+    Returns the warnings for the report.
+    """
     try:
         _copy_and_report(client, found, pace, quorum)
     except CommandFailed as error:
@@ -370,7 +381,8 @@ def _copy_unless_in_use(client: Client, found: Backup, pace: Throttle, quorum: i
             raise
         with command_errors(), found.pinned():
             found.require_files()
-        _notify(f"the repair is finished. New log is not copied, because {error.__cause__}")
+        return [_LEFT_TO_WRITER]
+    return []
 
 
 def _copy_and_report(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:
@@ -470,12 +482,14 @@ def _lacks_signed_start(found: Backup) -> bool:
         return True
 
 
-def _build_report(found: Backup, added: int) -> Report:
+def _build_report(found: Backup, added: int, warnings: Sequence[str] = ()) -> Report:
     with command_errors():
         data, facts = describe_backup(found)
         if _lacks_signed_start(found):
-            data["warnings"] = [_NO_SIGNED_START]
-            facts.append(("warning", _NO_SIGNED_START))
+            warnings = [_NO_SIGNED_START, *warnings]
+    if warnings:
+        data["warnings"] = warnings
+        facts += [("warning", each) for each in warnings]
     came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
     return Report(
         {**data, "added": added},

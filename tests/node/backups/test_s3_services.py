@@ -2,6 +2,7 @@
 
 import math
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 from tests.node.backup_tools import SignedLog
@@ -16,7 +17,8 @@ from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.files import Backup, DamagedBackupError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store import s3_storage
-from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError
+from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError, StorageInUseError
+from tallystick_proto.transport.s3 import S3Client, S3Error
 
 pytestmark = pytest.mark.thorough
 
@@ -55,9 +57,18 @@ def test_a_backup_continues_and_a_second_writer_is_still_detected(bucket):
     stalled = bucket()
     stalled.read(CONTENTS_FILE)
     bucket().write(CONTENTS_FILE, b"12")
-    with pytest.raises(StorageError, match="another process"):
+    with pytest.raises(StorageInUseError, match="another process"):
         stalled.write(CONTENTS_FILE, b"1")
     assert bucket().read(CONTENTS_FILE) == b"12"
+
+
+def test_a_simultaneous_conditional_write_means_that_the_backup_is_in_use(bucket, monkeypatch):
+    storage = bucket()
+    Backup.create(storage, SignedLog(2).genesis)
+    conflict = S3Error("conflict", "try again", "ConditionalRequestConflict", 409)
+    monkeypatch.setattr(S3Client, "put_if", Mock(side_effect=conflict))
+    with pytest.raises(StorageInUseError):
+        storage.write(CONTENTS_FILE, b"1")
 
 
 @pytest.mark.parametrize(

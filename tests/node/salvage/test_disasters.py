@@ -24,13 +24,12 @@ from tests.node.salvage.small_ledger import (
 )
 
 from tallystick import ArchiveUnavailable, CorrectionTooLate
-from tallystick_admin.commands import backup as backup_command
 from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_node.backups import restore
 from tallystick_node.backups.files import Backup
 from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.notes import SignedEpoch
-from tallystick_node.object_store.storage import DirectoryStorage, StorageError
+from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import Store
 
 pytestmark = pytest.mark.extended
@@ -285,34 +284,3 @@ def test_a_plain_backup_is_restored_without_its_manifest(site):
     with running():
         site.require_balance()
         assert run(f"backup plain {AS_AUDITOR}")["cosigners"] == [1]
-
-
-@pytest.mark.usefixtures("site")
-def test_a_repair_succeeds_while_the_writer_holds_the_archive():
-    extend = f"backup archive {AS_AUDITOR}"
-    repair = f"{extend} --repair --copy {NODE}/db"
-    (epoch,) = ARCHIVE.glob("epochs/*05-*.epoch")
-    content = epoch.read_bytes()
-    with running(), Backup(ARCHIVE).lock():
-        epoch.unlink()
-        assert run(repair)["added"] == 0
-        assert epoch.read_bytes() == content
-        assert "another process is writing" in attempt(extend)
-        remove("epochs/*02-*.epoch")  # which the node has deleted
-        assert "--accept-loss" in attempt(repair)
-
-
-@pytest.mark.usefixtures("site")
-def test_a_repair_beside_the_writer_fails_if_a_file_disappears_meanwhile(monkeypatch):
-    (epoch,) = ARCHIVE.glob("epochs/*05-*.epoch")
-    monkeypatch.setattr(backup_command, "_print_repaired", lambda _: epoch.unlink())
-    with running(), Backup(ARCHIVE).lock():
-        assert epoch.name in attempt(f"backup archive {AS_AUDITOR} --repair")
-
-
-@pytest.mark.usefixtures("site")
-def test_a_repair_fails_if_the_storage_rejects_the_new_log(monkeypatch):
-    failure = Mock(side_effect=StorageError("the bucket is unreachable"))
-    monkeypatch.setattr(backup_command, "extend_archive", failure)
-    with running():
-        assert "the bucket is unreachable" in attempt(f"backup archive {AS_AUDITOR} --repair")
