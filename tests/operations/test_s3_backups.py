@@ -32,7 +32,7 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store.s3_storage import Bucket
-from tallystick_node.object_store.storage import StorageError
+from tallystick_node.object_store.storage import StorageError, StorageInUseError
 
 __all__ = ["server", "url"]  # fixtures
 
@@ -138,7 +138,7 @@ def test_a_stalled_run_cannot_undo_a_later_one(log: SignedLog, url: str, stalled
         writer_with(log, url, 4, before_write(2, interrupt))
     assert log.blocks_in(Backup(open_storage(url))) == 1
     overtake = before_write(stalled_at, lambda: writer_with(log, url, 4, lambda: None))
-    with pytest.raises(StorageError, match="another process"):
+    with pytest.raises(StorageInUseError, match="another process"):
         writer_with(log, url, 2, overtake)
     assert log.blocks_in(Backup(open_storage(url))) == 4
 
@@ -150,7 +150,7 @@ def test_a_run_cannot_commit_a_file_that_another_has_replaced(log: SignedLog, ur
 
     Backup.create(open_storage(url), log.genesis)
     writer_with(log, url, 1, lambda: None)
-    with pytest.raises(StorageError, match="another process"):
+    with pytest.raises(StorageInUseError, match="another process"):
         writer_with(log, url, 4, before_write(2, upload_less))
     assert log.blocks_in(Backup(open_storage(url))) == 1
     writer_with(log, url, 3, lambda: None)
