@@ -4,6 +4,7 @@ import json
 import math
 import shutil
 import time
+import zlib
 from unittest.mock import Mock
 
 import pytest
@@ -18,6 +19,7 @@ from tallystick_cli import app
 from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.scrub_state import ScrubState
+from tallystick_node.epochs import table_file
 from tallystick_node.epochs.lost_history import LostHistory
 
 DECIDE = "restore backup --decide --yes -k ./operator.key -p no-profile"
@@ -27,7 +29,9 @@ COPIED = REPLAYED | {14}
 
 
 @pytest.fixture(autouse=True)
-def storage(daily):
+def storage(daily, monkeypatch):
+    # Tests compare rebuilt files byte for byte, and isal may compress the same input differently.
+    monkeypatch.setattr(table_file, "zlib", zlib)
     daily.allows_short_logs = True
     daily.keys(1, keep_days=2)
     return daily.back_up(20, is_archive=True).storage

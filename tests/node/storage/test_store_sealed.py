@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -225,8 +226,10 @@ def change(path: Path) -> None:
 @pytest.mark.parametrize("damage", [lose, cut, change])
 @pytest.mark.usefixtures("each_database")
 def test_damaged_segment_is_detected_and_repaired(
-    tmp_path: Path, damage: Callable[[Path], None]
+    tmp_path: Path, damage: Callable[[Path], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The rebuilt file is compared byte for byte, and isal may compress the same input differently.
+    monkeypatch.setattr("tallystick_node.storage.segments.zlib", zlib)
     store = filled(tmp_path)
     seal(store, 9, 24)
     whole = store.segments.paths()[1].read_bytes()
