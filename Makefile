@@ -50,8 +50,7 @@ SET ?=
 # Folders or modules for `make test-thorough` and `make test-machines`. Empty for all.
 TESTS ?=
 # These check the repository's style, documents and public names.
-REPOSITORY_TESTS := tests/test_tidy.py tests/test_docs.py tests/project \
-	tests/released/test_public_api.py
+REPOSITORY_TESTS := tests/test_tidy.py tests/test_docs.py tests/project
 # Parts of `make test-all` (.ci/parts.py). Empty for all.
 PARTS ?=
 SUITE_FLAGS = $(if $(SET),--test-set=$(SET)) \
@@ -242,11 +241,6 @@ test-install: build
 .PHONY: test-upgrade
 test-upgrade: build
 	@$(BIN)/pytest -m install tests/released $(SUITE_FLAGS)
-
-# The last release's own tests of the public API, from the git history, against today's code.
-.PHONY: test-last-release
-test-last-release: build
-	@$(BIN)/python -m tests.released.own_tests $(PARALLEL) $(PYTEST_FLAGS)
 
 # Three years of a ledger and a hub for each of SEEDS. The thorough tests have a short version.
 .PHONY: test-ageing

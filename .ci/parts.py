@@ -40,7 +40,7 @@ PARTS: Final = {
     "lint": "lint docs test-core",
     **{each: f"test-thorough TESTS=tests/{each}" for each in LARGE_FOLDERS},
     "other-folders": f"test-thorough TESTS='{OTHER_FOLDERS}'",
-    "last-release": "test-upgrade test-last-release",
+    "last-release": "test-upgrade",
     "install": "test-install",
     "real": "test-real",
     "agents": "test-agents",

@@ -15,8 +15,6 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Final
 
-import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules
-
 # gRPC's fork handlers restart its threads on inconsistent state: half of the children forked during
 # a call crashed or hung (grpc/grpc#43055). gRPC reads this variable at import, so it must be set
 # here. An existing value is respected.

@@ -39,9 +39,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from tallystick.async_client import AsyncClient
-    from tallystick.holding.blocking_hold import BlockingHold  # noqa: TC004 - in _aliases.txt
 
-__all__ = ["BlockingHold", "BlockingStream", "Client"]
+__all__ = ["BlockingStream", "Client"]
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")

@@ -16,5 +16,3 @@ was lost.
 The requests, their sizes and the skew between consumers are real. Consumers, providers, prices and
 the assignment of requests are synthetic, as the output states.
 """
-
-import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules

@@ -4,7 +4,3 @@ Pure, deterministic Python without I/O. Nothing in this package reads a clock, u
 opens a file or starts a thread. The same input gives the same output on every machine, so nodes,
 clients and auditors can check one another.
 """
-
-from tallystick_ledger import _aliases
-
-_ALIASES = _aliases.install()

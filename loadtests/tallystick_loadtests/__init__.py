@@ -1,3 +1,1 @@
 """Benchmarks and load tests that measure a real cluster."""
-
-import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules

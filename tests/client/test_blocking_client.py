@@ -14,11 +14,10 @@ import pytest
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import FakeCluster
 
-from tallystick import AsyncClient, Client, errors
+from tallystick import AsyncClient, BlockingHold, Client, errors
 from tallystick.base import blocking_calls
 from tallystick.base.blocking_calls import _iterate_blocking
 from tallystick.base.lazy_groups import lazy_groups_of
-from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.state_rows import AccountRow, HoldStatus

@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 import tallystick
-from tallystick import errors
-from tallystick.client import BlockingHold
+from tallystick import BlockingHold, errors
 from tallystick.holding.reservation import Hold
 from tallystick.prices import errors as price_errors
 
@@ -80,11 +79,7 @@ def test_package_import_loads_submodules_lazily() -> None:
     said = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )
-    assert set(re.findall(r"[\w.]+", said.stdout)) == {
-        "tallystick",
-        "tallystick_ledger",
-        "tallystick_ledger._aliases",
-    }
+    assert set(re.findall(r"[\w.]+", said.stdout)) == {"tallystick"}
 
 
 def test_an_unknown_name_is_an_attribute_error() -> None:

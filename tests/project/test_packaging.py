@@ -219,7 +219,6 @@ def test_wheel_contains_type_markers_and_data(plain: zipfile.ZipFile) -> None:
         assert f"{package}/py.typed" in names
     for package in set(PACKAGES) - {"tallystick_core"}:
         assert {f"{package}/sample{end}" for end in DATA_SUFFIXES} <= names
-    assert "tallystick_ledger/_aliases.txt" in names
     for name in ("ledger_pb2.pyi", "ledger.proto", "peer.proto"):
         assert f"tallystick_proto/v1/{name}" in names
 

@@ -32,7 +32,7 @@ FORBIDDEN_CALLS: Final = frozenset({"breakpoint", "hash", "id", "input", "open",
 
 # (path, module): reason. Exemptions from this rule and from layering. Unused entries fail a test.
 ALLOWED_IMPORTS: Final[dict[tuple[str, str], str]] = {
-    ("ledger/tallystick_ledger/_aliases.py", "sys"): "installs the import hook for moved modules",
+    ("client/tallystick/cli.py", "tallystick_cli"): "is only the command's entry point",
     ("ledger/tallystick_ledger/native.py", "tallystick_core"): (
         "hashes the same trees faster where it is installed; Python does where it is not"
     ),
@@ -110,7 +110,7 @@ FOLDER_LAYERS: Final = {
         limits environment errors results texts prices keys profile_files profile profile_fast_path
         building off_ledger transport
         reading base holding resources cross_ledger x402 old_names async_client blocking_groups
-        client renewals statements marketplace _pyinstaller
+        client renewals statements marketplace cli _pyinstaller
     """,
     "tallystick.statements": """
         * cache exports reconciliation reports+bills+grant_report _old_charges+_sales _cached_bills

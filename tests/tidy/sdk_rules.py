@@ -6,7 +6,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Final
 
-from tests.released.scope import PUBLIC
+from tests.tidy.public_modules import PUBLIC
 from tests.tidy.python_rules import imported_names
 from tests.tidy.source import Finding, Source, module_parts
 
@@ -18,8 +18,8 @@ _FOLDERS: Final = {
 }
 _CLIENTS: Final = frozenset({"tallystick_bridge", "tallystick_console", "tallystick_gateway"})
 
-# Internal name: (the modules that may use it, the reason). A public name can never change, so a
-# name stays internal unless users need it too.
+# Internal name: (the modules that may use it, the reason). A name stays internal unless users
+# need it too.
 EXCEPTIONS: Final = {
     # These know nothing of the ledger.
     "texts.csv_tables": ("customers/staff_table", "all programs split CSV files alike"),

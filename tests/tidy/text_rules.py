@@ -61,7 +61,6 @@ NONSTANDARD_PHRASES: Final = {
 }
 # These define the list, or hold text that must stay as it was released.
 _MAY_USE_ANY_PHRASE: Final = (
-    "*/_aliases.txt",
     "tests/test_tidy.py",
     "tests/tidy/*",
     "tests/released/*",

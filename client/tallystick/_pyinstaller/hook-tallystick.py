@@ -4,12 +4,11 @@ from importlib.metadata import files
 from pathlib import Path
 
 import tallystick
-import tallystick_ledger
 
 _SDK = Path(tallystick.__file__).parent
 _MODULES = (path.relative_to(_SDK.parent).with_suffix("") for path in _SDK.rglob("*.py"))
-# Programs import the statements themselves, and those would add optional packages to every build.
-_LEFT_OUT = {"__init__", "_pyinstaller", "statements"}
+# Programs import the last two themselves, and those would add optional packages to every build.
+_LEFT_OUT = {"__init__", "_pyinstaller", "cli", "statements"}
 
 hiddenimports = [
     "_cffi_backend",  # PyNaCl's compiled module imports it
@@ -18,7 +17,6 @@ hiddenimports = [
     *(".".join(module.parts) for module in _MODULES if _LEFT_OUT.isdisjoint(module.parts)),
 ]
 datas = [
-    (str(Path(tallystick_ledger.__file__).with_name("_aliases.txt")), "tallystick_ledger"),
     (str(_SDK / "prices/data"), "tallystick/prices/data"),
     *((str(x.locate()), x.parent.name) for x in files("tallystick") or () if x.name == "METADATA"),
 ]

@@ -7,6 +7,7 @@ from tests.client.conftest import Market
 from tests.client.fake_node import Manner
 
 from tallystick import (
+    BlockingHold,
     Client,
     PastCaptures,
     RollingP95,
@@ -15,7 +16,6 @@ from tallystick import (
     WorstCase,
     errors,
 )
-from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.ids import AccountId, HoldId
 from tallystick_ledger.records import Scope

@@ -1,9 +1,5 @@
-"""Which modules are public. docs/reference/public-api.md says the same in prose.
+"""The modules of the SDK that gateway, console and relayer may import: see `sdk_rules.py`."""
 
-A module that is not listed here is internal. When a listed module moves, list its new path.
-"""
-
-from fnmatch import fnmatch
 from typing import Final
 
 
@@ -18,9 +14,9 @@ def _modules(text: str) -> frozenset[str]:
     return frozenset(found)
 
 
-# Every name that these modules define or export is public, unless it starts with an underscore.
+# The applications may use every name of these modules that does not start with an underscore.
 PUBLIC: Final = _modules("""
-    tallystick tallystick_bridge tallystick_gateway
+    tallystick
     tallystick: async_client blocking_groups environment errors limits marketplace prices profile
         results x402
     tallystick.building: draft envelopes references
@@ -43,9 +39,6 @@ PUBLIC: Final = _modules("""
         table
     tallystick.texts: address_book amounts hexadecimal id_resolution members_files name_validation
         proof_files time_zones timestamps zone_tables
-    tallystick_cluster: layout manage testing
-    tallystick_demo: data
-    tallystick_gateway: api_keys settings
     tallystick_ledger: cited_payments code_messages codes errors genesis ids limits netting pricing
         records results rules state_rows time_zones
     tallystick_ledger.encoding: applied_block binary_layout block bulk continuation_records envelope
@@ -60,38 +53,4 @@ PUBLIC: Final = _modules("""
     tallystick_ledger.signing: ed25519_zip215 keys read_token vouchers
     tallystick_ledger.state_rows: channel claim correction exchange idempotency key_recovery limit
         mandate membership money netting prices proposals quote read_permissions registry subsidy
-    tallystick_proto.v1: idempotency_pb2_grpc ledger_pb2_grpc monitoring_pb2_grpc peer_pb2_grpc
-        changes_pb2_grpc
 """)
-# Of these modules, only the classes that a public module exports are public. Editors and pickle
-# name a class by the module that defines it.
-CLASS_HOMES: Final = _modules("""
-    tallystick: client
-    tallystick.cross_ledger: introductions payments route_offers
-    tallystick.errors: batches key_lookups
-    tallystick.prices.adapters: base
-    tallystick.reading: audit_log history netting_state node_health node_status price_comparison
-        read_requests reused_references change_pages cursors powers envelope_lookup
-    tallystick.statements: _figures
-    tallystick.statements.cache: _sums
-    tallystick.transport: bulk_submit_stream retry
-    tallystick_ledger.records: base
-    tallystick_ledger.state_rows: base
-""")
-# Public names in modules that are otherwise internal.
-PUBLIC_NAMES: Final = """
-    tallystick_cli:main tallystick_admin.commands.audit:audit_both
-    tallystick_gateway.demo_model:* tallystick_gateway.price_lists:read_prices
-    tallystick_gateway.litellm_hook:budgets tallystick_gateway.litellm_hook:user_of
-    tallystick_gateway.litellm_hook:Budgets tallystick_gateway.setup:[a-z]*
-"""
-WITH_PUBLIC_NAMES: Final = frozenset(each.partition(":")[0] for each in PUBLIC_NAMES.split())
-DECLARED: Final = PUBLIC | CLASS_HOMES | WITH_PUBLIC_NAMES
-# Classes that only the SDK instantiates: their methods are public, their constructors are not.
-NO_CONSTRUCTOR: Final = """
-    *Methods Blocking* Hold Reservation SubmitStream Rules
-"""
-
-
-def matches(name: str, patterns: str) -> bool:
-    return any(fnmatch(name, pattern) for pattern in patterns.split())
