@@ -79,7 +79,7 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.folder_layers, "node/tallystick_node/storage/unlisted/a.py", "x = 1\n"),
     (python_rules.folder_layers, "apps/bridge/tallystick_bridge/unlisted/a.py", "x = 1\n"),
     (python_rules.folder_layers, "node/tallystick_node/a.py", "import tallystick_node.epochs\n"),
-    (python_rules.folder_layers, NODE, "from tallystick_node.backups import files\n"),
+    (python_rules.folder_layers, NODE, "from tallystick_node.archive import install\n"),
     (python_rules.layers, NODE, "def f() -> None:\n    from tallystick import Client\n"),
     (python_rules.layers, "cluster/tallystick_cluster/a.py", "import tallystick_loadtests\n"),
     (python_rules.money_without_floats, LEDGER, "x = 1.0\n"),

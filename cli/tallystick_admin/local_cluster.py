@@ -18,7 +18,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 if TYPE_CHECKING:  # `tallystick genesis` works without the node extra
-    from tallystick_node.backups.files import Backup
+    from tallystick_admin.backup.archive.files import Backup
 
 _PLUGIN: Final = "tallystick_cluster.admin_plugin:Plugin"
 

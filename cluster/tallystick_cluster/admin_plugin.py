@@ -5,6 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.errors import NodeFailedError, NotReadyError
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_admin.local_cluster import CatchUpResult, LocalCluster
@@ -15,7 +16,6 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, node_states, process_of, start_node, wait_answer
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.backups.files import Backup
 from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.disk_space import RESERVE_FILE, total_bytes

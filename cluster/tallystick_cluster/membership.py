@@ -24,6 +24,8 @@ from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin import pki
 from tallystick_admin.agreed_membership import agreed_restorations, newest_status
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.restore.node_directory import is_restored
 from tallystick_admin.commands.addresses import local_address
 from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
 from tallystick_admin.file_names import find_authority
@@ -52,8 +54,6 @@ from tallystick_ledger.governance.restore_terms import node_lists
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.restore import is_restored
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import (

@@ -21,6 +21,7 @@ from rich.console import Console
 from tallystick import Client, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import CLIENT_DIRECTORY
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.layout import ClusterLayout, write_client_profile
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_ledger.ids import operator_principal
@@ -29,7 +30,6 @@ from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import START_TIMEOUT_S, Session
-from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE
 
 PAIRS: Final = 3

@@ -17,10 +17,10 @@ from tests.campaign.operator_actions import CommandError, run
 
 from tallystick import Client, SigningKey
 from tallystick.errors import RecordRefused
-from tallystick_admin.backup_locations import read_members
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.locations import read_members
 from tallystick_cluster import manage
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_node.backups.files import Backup
 from tallystick_node.object_store.storage import DirectoryStorage
 
 # After records on these days, counted from the previous one, earlier log leaves the nodes.

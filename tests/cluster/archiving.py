@@ -6,9 +6,9 @@ from tests.cluster.nodes import Nodes, until
 from tests.node.archive_tools import archive_once
 
 from tallystick import Client, Signer
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_ledger.ids import operator_principal
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.backups.files import Backup
 
 DAY_S = 86_400
 AUDITOR = SigningKey(b"\x63" * 32)

@@ -10,12 +10,12 @@ from tests.node.history_tools import client_of, node_at
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.texts.text_files import write_text
+from tallystick_admin.backup.audit.replay import NodeBlocks, write_log
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.proofs.cross_ledger import reference_of
 from tallystick_ledger.records import Destination
-from tallystick_node.admin.audit import NodeBlocks, write_log
 from tallystick_node.app import Node
 
 PRICE, AMOUNT = 1_100, 1_000

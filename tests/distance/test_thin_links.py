@@ -9,7 +9,7 @@ from tests.distance.ledgers import RTT_MS, behind_proxy, run
 from tests.distance.payouts import pay_out
 
 from tallystick import Client, Signer
-from tallystick_admin.backup import fetch_page
+from tallystick_admin.backup.copying import fetch_page
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_admin.node_status import all_statuses
 from tallystick_cluster.commands.cluster import make_cluster

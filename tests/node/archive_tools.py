@@ -12,12 +12,12 @@ from tests.differential.cases.prices import names_of, published_card
 from tests.differential.engines import KernelEngine
 
 from tallystick import Client
-from tallystick_admin.archiving import collect_signatures, extend_archive
+from tallystick_admin.backup.archive.archiver import Archiver
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archiving import collect_signatures, extend_archive
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import Backup
 from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.object_store.storage import DirectoryStorage, Storage

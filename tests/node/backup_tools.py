@@ -2,9 +2,9 @@
 
 from tests.ledger.governance import membership_history as members
 
-from tallystick_node.admin.audit import FileBlocks
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.writer import BackupWriter
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.audit.replay import FileBlocks
 
 
 class SignedLog:

@@ -32,9 +32,9 @@ from tests.operations.s3_server import (
 from tests.proto.private_network import clear_network_settings, proxy_to, tls_front
 
 from tallystick.statements.exports._export_store import open_store
-from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.locations import open_storage
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.object_store.storage import StorageError
@@ -113,7 +113,9 @@ def test_ledger_is_followed_restored_and_audited(nodes, run, clock, url, tmp_pat
     checked = succeed("restore", url, "--signed", receipt, "--decide", "--yes", "-k", "operator")
     assert (checked["trusted_epoch"] >= 4, checked["missing"]) == (True, [])
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("tallystick_node.backups.restore.install", lambda *_: sys.exit(9))
+        patch.setattr(
+            "tallystick_admin.backup.restore.node_directory.install", lambda *_: sys.exit(9)
+        )
         assert run("restore", url, homes[0]).exit_code == 9
     files = {each: each.stat().st_ino for each in homes[0].glob("db/epochs/*")}
     assert run("restore", url, *homes[:2]).out.count("starts at the snapshot") == 2
@@ -171,7 +173,7 @@ def test_large_file_is_uploaded_in_parts_and_read_in_ranges(locked_url):
 
 @pytest.mark.usefixtures("short_epochs")
 def test_files_are_merged_and_epochs_written_under_object_lock(locked_url, monkeypatch):
-    monkeypatch.setattr("tallystick_node.backups.writer._MERGE_FACTOR", 2)
+    monkeypatch.setattr("tallystick_admin.backup.archive.writer._MERGE_FACTOR", 2)
     ledger = FakeLedger(0)
     bucket = open_locked(f"{locked_url}/archive")
     backup = Backup.create(bucket, ledger.genesis)

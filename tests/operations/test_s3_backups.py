@@ -26,11 +26,11 @@ from tests.operations.s3_server import (
 )
 from typer.testing import CliRunner
 
-from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.locations import open_storage
 from tallystick_cli import app
 from tallystick_cluster.layout import free_addresses
-from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store.s3_storage import Bucket
 from tallystick_node.object_store.storage import StorageError, StorageInUseError
 

@@ -31,13 +31,13 @@ from tests.simulator.simulation import RECOVERY_S, Simulation
 import tallystick as ts
 from tallystick.building import transfer_batches
 from tallystick.transport.send_window import SendWindow
+from tallystick_admin.backup.audit.replay import NodeBlocks
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
 from tallystick_ledger.records import decode
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.state import State
-from tallystick_node.admin.audit import NodeBlocks
 
 _AMOUNTS = ("amount", "maximum", "deposit", "additional", "cumulative")
 _TOTALS = (ts.Kind.CAPTURE, ts.Kind.VOUCHER)  # a repeat succeeds, and pays nothing

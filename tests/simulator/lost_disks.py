@@ -10,8 +10,7 @@ from tests.simulator.disk import Image
 from tests.simulator.machine import wall_clock_ns
 from tests.simulator.node import SimNode, database_on
 
-from tallystick_ledger.governance.node_recovery import SignedRecovery
-from tallystick_node.admin.node_recovery import (
+from tallystick_admin.node_recovery import (
     ANSWER_TIMEOUT_S,
     NEW_INCARNATION_FILE,
     PeerUnreachableError,
@@ -19,6 +18,7 @@ from tallystick_node.admin.node_recovery import (
     draft_statement,
     finish_recovery,
 )
+from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import INCARNATION_BYTES
 

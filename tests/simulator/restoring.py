@@ -6,10 +6,10 @@ from tests.simulator.machine import wall_clock_ns
 from tests.simulator.scenes.restores import _make_all
 from tests.simulator.simulation import Simulation
 
+from tallystick_admin.backup.audit.replay import NodeBlocks
 from tallystick_ledger.governance.restore import Restoration, hash_of, sign
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import NodeBlocks
 
 
 @dataclass(frozen=True)

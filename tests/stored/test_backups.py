@@ -8,8 +8,8 @@ from tests.node.archive_tools import archive_once
 from tests.stored.unpacking import unpack
 
 from tallystick import Client
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_node import limits
-from tallystick_node.backups.files import Backup
 
 pytestmark = pytest.mark.cluster
 

@@ -95,9 +95,10 @@ FOLDER_LAYERS: Final = {
     "tallystick_proto": "clock v1 transport",
     "tallystick_node": """
         * storage peers consensus applying admin reading writing clients
-        object_store epochs archive backups salvage app process __main__
+        object_store epochs archive app process __main__
     """,
-    "tallystick_admin": "* cross_ledger_audit providers restore commands",
+    "tallystick_admin": "* cross_ledger_audit providers backup+local_cluster commands",
+    "tallystick_admin.backup": "audit archive salvage * restore",
     "tallystick_cluster": "* dev testing shop commands admin_plugin",
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """

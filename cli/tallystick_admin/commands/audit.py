@@ -14,7 +14,18 @@ from tallystick_core import Applied
 from tallystick.errors import InvalidArgument
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.timestamps import format_instant
-from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.backup.archive.check import Trusted, audit_backup
+from tallystick_admin.backup.archive.files import Backup, is_backup
+from tallystick_admin.backup.archive.missing_records import SignedTreeHead, split_discarded
+from tallystick_admin.backup.audit.replay import (
+    AuditResult,
+    BlockSource,
+    FileBlocks,
+    NodeBlocks,
+    audit,
+)
+from tallystick_admin.backup.locations import open_storage
+from tallystick_admin.backup.signed_files import parse_signed, read_signed, signed_roots
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
 from tallystick_admin.commands.audit_decisions import read_decisions, require_in_office, superseding
 from tallystick_admin.commands.audit_start import (
@@ -30,7 +41,6 @@ from tallystick_admin.cross_ledger_audit.reconcile import (
     ReconciledDirection,
     reconcile_direction,
 )
-from tallystick_admin.signed_files import parse_signed, read_signed, signed_roots
 from tallystick_cli.support.formatting import counted, moment
 from tallystick_cli.support.genesis_file import read_genesis
 from tallystick_cli.support.membership_file_matching import (
@@ -49,11 +59,7 @@ from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import AuditResult, BlockSource, FileBlocks, NodeBlocks, audit
 from tallystick_node.archive.old_log import attach
-from tallystick_node.backups.check import Trusted, audit_backup
-from tallystick_node.backups.files import Backup, is_backup
-from tallystick_node.backups.missing_records import SignedTreeHead, split_discarded
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError

@@ -5,12 +5,12 @@ from pathlib import Path
 
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.text_files import read_text
+from tallystick_admin.backup.audit.offices import Offices
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.errors import ProofError, UnknownNodesError
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.offices import Offices
 from tallystick_node.peers.identity import INCARNATION_FILE, RESTORED_FILE
 
 

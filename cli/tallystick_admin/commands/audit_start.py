@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tallystick.errors import InvalidArgument
+from tallystick_admin.backup.archive.check import Trusted, signed_start
+from tallystick_admin.backup.archive.files import Backup, BackupError
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.backups.check import Trusted, signed_start
-from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.epochs.chain import Epochs
 

@@ -24,10 +24,22 @@ from tallystick.errors import (
 )
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
-from tallystick_admin.archiving import collect_signatures, extend_archive
-from tallystick_admin.backup import MIB, Copied, back_up
-from tallystick_admin.backup_locations import open_storage, read_members
-from tallystick_admin.backup_repair import repair, repair_from, search_for_damage
+from tallystick_admin.backup.archive.archiver import Archiver
+from tallystick_admin.backup.archive.check import signed_start
+from tallystick_admin.backup.archive.files import (
+    Backup,
+    BackupError,
+    DamagedBackupError,
+    LaterFormatError,
+)
+from tallystick_admin.backup.archive.used_decisions import UsedDecisions, record_source
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.archiving import collect_signatures, extend_archive
+from tallystick_admin.backup.copying import MIB, Copied, back_up
+from tallystick_admin.backup.locations import open_storage, read_members
+from tallystick_admin.backup.repair import repair, repair_from, search_for_damage
+from tallystick_admin.backup.restore.node_directory import append_node_log, node_blocks_from
+from tallystick_admin.backup.salvage.survey import Scope, Start, has_backup_files
 from tallystick_admin.commands.audit import open_store
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_admin.commands.error_conversion import command_errors, error_text
@@ -37,12 +49,6 @@ from tallystick_cli.support.output import CommandFailed, Report
 from tallystick_cli.support.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
-from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.check import signed_start
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, LaterFormatError
-from tallystick_node.backups.restore import append_node_log, node_blocks_from
-from tallystick_node.backups.used_decisions import UsedDecisions, record_source
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.signed_chain import stored_notes
@@ -58,7 +64,6 @@ from tallystick_node.object_store.storage import (
 )
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.process_setup import processor_count
-from tallystick_node.salvage.survey import Scope, Start, has_backup_files
 from tallystick_node.storage import Store
 from tallystick_node.storage.archive_rows import ShortLogStage
 from tallystick_node.throttle import Throttle

@@ -15,13 +15,13 @@ from tallystick import Client
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
 from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.texts.escaping import for_terminal
-from tallystick_admin.archiving import collect_signatures, extend_archive
+from tallystick_admin.backup.archive.archiver import Archiver
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archiving import collect_signatures, extend_archive
+from tallystick_admin.backup.scrubbing import Scrubber
 from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.scrubbing import Scrubber
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.progress import progress
-from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import Backup
 from tallystick_node.errors import NodeError
 from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle

@@ -16,6 +16,7 @@ import typer
 import tallystick_node.structlog_without_rich  # noqa: F401 - before any module that logs
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
+from tallystick_admin.backup.audit.replay import NodeBlocks, write_log
 from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_admin.commands.admit import admit
 from tallystick_admin.commands.audit import open_store
@@ -33,7 +34,6 @@ from tallystick_cli.support.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
-from tallystick_node.admin.audit import NodeBlocks, write_log
 from tallystick_node.admin.key_backup import try_back_up_keys
 from tallystick_node.admin.repair import RepairResult, repair
 from tallystick_node.config import CONFIG_FILE, NodeConfig

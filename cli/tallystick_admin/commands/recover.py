@@ -19,14 +19,7 @@ from tallystick.profile import find_profile, load_profile, members_path
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.local_cluster import LocalCluster, find_local_cluster
-from tallystick_admin.node_status import all_statuses
-from tallystick_cli.support.output import CommandFailed, Report
-from tallystick_cli.support.progress import progress
-from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.governance.node_recovery import SignedRecovery
-from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.key_backup import key_backup_path
-from tallystick_node.admin.node_recovery import (
+from tallystick_admin.node_recovery import (
     announce_recovery,
     begin_recovery,
     draft_statement,
@@ -34,6 +27,13 @@ from tallystick_node.admin.node_recovery import (
     finish_recovery,
     request_over_tls,
 )
+from tallystick_admin.node_status import all_statuses
+from tallystick_cli.support.output import CommandFailed, Report
+from tallystick_cli.support.progress import progress
+from tallystick_ledger.errors import SavedTextError
+from tallystick_ledger.governance.node_recovery import SignedRecovery
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY

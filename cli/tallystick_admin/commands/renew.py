@@ -13,16 +13,16 @@ from tallystick.errors import ConfigurationError, ConnectionFailed, InvalidArgum
 from tallystick.profile import find_profile, load_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
-from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.locations import open_storage
+from tallystick_admin.backup.saved_keys import LedgerKeys
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join_steps import load_ledger_info
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
-from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
 from tallystick_node.admin.key_backup import key_backup_path, try_back_up_keys
-from tallystick_node.backups.files import Backup
 from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,

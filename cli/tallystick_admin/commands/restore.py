@@ -10,21 +10,28 @@ import typer
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import CLUSTER_FILE, find_key, find_profile
 from tallystick.texts.escaping import for_terminal
-from tallystick_admin.backup_locations import open_storage
-from tallystick_admin.commands.audit_start import describe_trust
-from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
-from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.founder_profile import profile_facts, replace_lost_profile
-from tallystick_admin.restore import advice
-from tallystick_admin.restore.damage import describe_damage, describe_unread
-from tallystick_admin.restore.ledger import Callbacks, Outcome, Request, Verified, restore_ledger
-from tallystick_admin.restore.outlook import (
+from tallystick_admin.backup.locations import open_storage
+from tallystick_admin.backup.restore import advice
+from tallystick_admin.backup.restore.damage import describe_damage, describe_unread
+from tallystick_admin.backup.restore.ledger import (
+    Callbacks,
+    Outcome,
+    Request,
+    Verified,
+    restore_ledger,
+)
+from tallystick_admin.backup.restore.outlook import (
     Lines,
     describe_later_end,
     describe_plan,
     describe_replacement,
 )
-from tallystick_admin.restore.plan import Plan, Stage
+from tallystick_admin.backup.restore.plan import Plan, Stage
+from tallystick_admin.backup.salvage.survey import Start
+from tallystick_admin.commands.audit_start import describe_trust
+from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.founder_profile import profile_facts, replace_lost_profile
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.genesis_file import read_genesis
 from tallystick_cli.support.options import Options
@@ -35,7 +42,6 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, RESTORED_FILE
-from tallystick_node.salvage.survey import Start
 
 _USED_DECISION: Final = (
     "This decision has restored the same node before. If that ledger has run, clients will not "

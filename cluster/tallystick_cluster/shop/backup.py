@@ -16,7 +16,8 @@ from tallystick import (
 )
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import load_book
-from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.locations import open_storage
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.errors import ClusterError
 from tallystick_cli.support.formatting import moment
@@ -26,7 +27,6 @@ from tallystick_cluster.shop.directory import Progress, Shop, ShopState
 from tallystick_gateway.problems import Problem, ProblemKind, translatable
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_node.backups.files import Backup
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.peers.identity import GENESIS_FILE

@@ -25,7 +25,9 @@ from nacl.public import PrivateKey, PublicKey, SealedBox
 from pydantic import BaseModel
 
 from tallystick import SigningKey
-from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.backup.archive.files import Backup, BackupError, Manifest
+from tallystick_admin.backup.archive.used_decisions import restored_nodes
+from tallystick_admin.backup.locations import open_storage
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.directory import Progress, ShopState
 from tallystick_ledger.errors import LedgerError
@@ -33,8 +35,6 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, file_name
 from tallystick_ledger.governance.restore import check_all
 from tallystick_ledger.signing.keys import is_valid_signature
-from tallystick_node.backups.files import Backup, BackupError, Manifest
-from tallystick_node.backups.used_decisions import restored_nodes
 from tallystick_node.epochs.notes import parse_members
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, Storage
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE

@@ -17,7 +17,8 @@ from typing import Final
 from tallystick import Client, TallystickError
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import locked
-from tallystick_admin.backup import MIB
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.copying import MIB
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_cli.support.options import Options
 from tallystick_cluster.shop import contents, limits, rollback
@@ -27,7 +28,6 @@ from tallystick_cluster.shop.directory import Progress, Shop
 from tallystick_cluster.shop.fencing import Fence
 from tallystick_gateway.store import maintenance, shared_clock
 from tallystick_gateway.store.database import Database
-from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.throttle import Throttle
 
 _COPY_BYTES_PER_S: Final = 32 * MIB

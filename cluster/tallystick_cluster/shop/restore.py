@@ -25,19 +25,27 @@ from tallystick import ConfigurationError, TallystickError
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin import pki
-from tallystick_admin.backup_locations import read_members
-from tallystick_admin.commands.backup import backup as back_up_ledger
-from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.commands.recover import recover_node
-from tallystick_admin.restore.advice import alternatives, next_step
-from tallystick_admin.restore.ledger import (
+from tallystick_admin.backup.archive.files import BackupError, LaterFormatError, Manifest
+from tallystick_admin.backup.locations import read_members
+from tallystick_admin.backup.restore.advice import alternatives, next_step
+from tallystick_admin.backup.restore.ledger import (
     Callbacks,
     Request,
     require_conditional_writes,
     restore_ledger,
 )
-from tallystick_admin.restore.outlook import FORK_WARNING, describe_replacement
-from tallystick_admin.restore.plan import End, Stage, furthest_end, is_history, may_have_forked
+from tallystick_admin.backup.restore.outlook import FORK_WARNING, describe_replacement
+from tallystick_admin.backup.restore.plan import (
+    End,
+    Stage,
+    furthest_end,
+    is_history,
+    may_have_forked,
+)
+from tallystick_admin.backup.salvage.survey import Scope, survey
+from tallystick_admin.commands.backup import backup as back_up_ledger
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.commands.recover import recover_node
 from tallystick_cli.support.formatting import moment
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
@@ -62,7 +70,6 @@ from tallystick_ledger.governance.members_file import History, MembersFile, file
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restore_missing_files
-from tallystick_node.backups.files import BackupError, LaterFormatError, Manifest
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
@@ -73,7 +80,6 @@ from tallystick_node.peers.identity import (
     GENESIS_FILE,
     INCARNATION_FILE,
 )
-from tallystick_node.salvage.survey import Scope, survey
 
 
 def restore(shop: Shop, location: str, confirm: Callable[[str], None]) -> None:

@@ -1,1 +1,1 @@
-"""Administrative tasks: audit, joining, key rotation, recovery and log repair."""
+"""What a running node does for its operator: joining, key rotation and log repair."""

@@ -30,7 +30,7 @@ acknowledged. The restrictions end once it has applied up to L and an entry of t
 forgotten vote is then harmless, because the log comparison rejects every other candidate of that
 term.
 
-A node recovered with an empty directory (admin/node_recovery.py) is the extreme case. Its log
+A node recovered with an empty directory (node_recovery.py) is the extreme case. Its log
 starts with the genesis membership, so it waits instead for the peers that accepted its recovery.
 Everything that it lost predates the recovery and is on those peers.
 

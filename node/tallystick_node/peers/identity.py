@@ -8,7 +8,7 @@ A node directory is created in two steps, because the genesis lists the keys of 
 The incarnation is 16 random bytes that the node presents on every connection, and that each peer
 pins on first contact. A wiped and reinitialized directory has a new incarnation and is rejected by
 every peer that knew the old one. It therefore cannot vote or acknowledge entries under a Raft id
-whose persistent state it has lost. Operators can let it rejoin (admin/node_recovery.py).
+whose persistent state it has lost. Operators can let it rejoin (node_recovery.py).
 
 | file | contents |
 |---|---|

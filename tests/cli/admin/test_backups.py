@@ -10,9 +10,9 @@ from tests.cli.admin.backup_commands import ProvingPayer, Run, burn, run
 from tests.cluster.nodes import Nodes, until
 from tests.node.backups.in_process import decided
 
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.restore import Restoration
-from tallystick_node.backups.files import Backup
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.restore_epochs import REPLACED_FILE
 

@@ -15,12 +15,12 @@ from tallystick.profile import write_profile
 from tallystick.reading.membership import MembershipTracker
 from tallystick.transport.nodes import Node, NotConnected
 from tallystick_admin import pki
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.admin.join import complete_join
 from tallystick_node.admin.key_backup import key_backup_path
-from tallystick_node.backups.files import Backup
 from tallystick_node.peers.identity import NodeIdentity
 
 __all__ = ["home"]  # fixtures

@@ -15,9 +15,9 @@ from typer.testing import CliRunner
 from tallystick import Client, SigningKey
 from tallystick.profile import write_profile
 from tallystick_admin import pki
+from tallystick_admin.node_recovery import PeerUnreachableError, request_over_tls
 from tallystick_cli import app
 from tallystick_ledger.governance.members_file import file_name
-from tallystick_node.admin.node_recovery import PeerUnreachableError, request_over_tls
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import CERTIFICATE_FILE

@@ -6,11 +6,11 @@ import pytest
 from tests.ledger.governance import changed_ledger as changed
 from tests.ledger.governance.changed_ledger import A, B, D, E, decided, office, proved
 
-from tallystick_admin.restore.decisions import check_decisions
-from tallystick_admin.restore.plan import Stage
+from tallystick_admin.backup.archive.files import BackupError
+from tallystick_admin.backup.audit.offices import Offices
+from tallystick_admin.backup.restore.decisions import check_decisions
+from tallystick_admin.backup.restore.plan import Stage
 from tallystick_ledger.governance.restore import Restoration
-from tallystick_node.admin.offices import Offices
-from tallystick_node.backups.files import BackupError
 
 FOUNDERS = office(A, B, nodes=changed.FIRST_NODES)
 TRUE = proved(decided(D, E))

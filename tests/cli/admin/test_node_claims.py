@@ -12,16 +12,16 @@ from tallystick.reading.node_status import PeerInfo, decode_status
 from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.resources.proofs import Proofs
 from tallystick_admin.agreed_membership import agreed_membership, require_proof
+from tallystick_admin.backup.archive.missing_records import SignedTreeHead, find_missing
+from tallystick_admin.backup.restore.running_nodes import RunningNodes
+from tallystick_admin.backup.signed_files import signed_roots
 from tallystick_admin.errors import ClusterError
-from tallystick_admin.restore.running_nodes import RunningNodes
-from tallystick_admin.signed_files import signed_roots
 from tallystick_cli.support.cluster_health import ClusterHealth, Probe, exclude_other_epochs
 from tallystick_cli.support.output import CommandFailed
 from tallystick_cli.support.restore_epochs import NodeEpoch
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.backups.missing_records import SignedTreeHead, find_missing
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 OLD = NodeEpoch.of(())

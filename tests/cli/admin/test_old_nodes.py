@@ -13,13 +13,13 @@ from tests.cli.admin.backup_commands import ProvingPayer, burn, run
 from tests.cluster.nodes import until
 
 from tallystick import Client
-from tallystick_admin.restore import nodes as creation
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archive.used_decisions import UsedDecisions
+from tallystick_admin.backup.restore import nodes as creation
+from tallystick_admin.backup.salvage.surviving_files import SurvivingFiles
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.admin.key_backup import back_up_keys
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.used_decisions import UsedDecisions
 from tallystick_node.config import NodeConfig
-from tallystick_node.salvage.surviving_files import SurvivingFiles
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
 

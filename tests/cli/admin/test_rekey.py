@@ -11,11 +11,11 @@ from typer.testing import CliRunner
 
 from tallystick_admin import pki
 from tallystick_admin.commands import rekey as rekeying
+from tallystick_admin.node_recovery import request_over_tls
 from tallystick_cli import app
 from tallystick_cli.support.options import Options
 from tallystick_node.admin.join import JOINING_FILE
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
-from tallystick_node.admin.node_recovery import request_over_tls
 from tallystick_node.admin.previous_keys import FORMER_FILE
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError

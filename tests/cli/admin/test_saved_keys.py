@@ -8,7 +8,7 @@ from tests.ledger.governance.membership_history import genesis_of
 from tests.node.peers.callers import hash_of
 
 from tallystick_admin import pki
-from tallystick_admin.saved_keys import LedgerKeys
+from tallystick_admin.backup.saved_keys import LedgerKeys
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.peers.certificates import is_valid_certificate

@@ -17,7 +17,7 @@ from tests.stalls import short_deadline
 from tallystick.base import blocking_calls
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
-from tallystick_admin.signed_files import read_signed, signed_roots
+from tallystick_admin.backup.signed_files import read_signed, signed_roots
 from tallystick_cli.command_table import entries, load
 from tallystick_cli.support.address_book import FILE_NAME
 from tallystick_cli.support.output import CommandFailed

@@ -13,7 +13,8 @@ from tests.apps.console.conftest import eventually
 from tests.cluster.saved_shop import contents_of, copy
 
 from tallystick_admin import pki
-from tallystick_admin.restore.outlook import FORK_WARNING
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.restore.outlook import FORK_WARNING
 from tallystick_cluster.interrupts import signal_handler
 from tallystick_cluster.shop import backup, limits, restore, run
 from tallystick_cluster.shop.backup_process import BackupWriter
@@ -23,7 +24,6 @@ from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.backups.files import Backup
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 

@@ -12,11 +12,17 @@ import pytest
 import pytest_asyncio
 from tests.node.history_tools import client_of, new_market, node_at, pay
 
+from tallystick_admin.backup.audit.replay import (
+    AuditError,
+    AuditResult,
+    FileBlocks,
+    audit,
+    write_log,
+)
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_node.admin.audit import AuditError, AuditResult, FileBlocks, audit, write_log
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 

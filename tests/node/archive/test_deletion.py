@@ -14,6 +14,8 @@ from tests.ledger.governance import membership_history as members
 from tests.node.archive_tools import recorded_book, write_archive
 from tests.node.store_tools import OWNER, append, entry, new_store, reopen
 
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.restore.node_directory import write_restored_log
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
@@ -34,8 +36,6 @@ from tallystick_node.archive.install import Staged, install, may_join
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog, attach
 from tallystick_node.archive.signing import EpochMismatchError, EpochSigner
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.restore import write_restored_log
 from tallystick_node.epochs.boundaries import Summary
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.lost_history import LostHistory

@@ -5,14 +5,14 @@ from types import SimpleNamespace
 import pytest
 from tests.node.archive_tools import days_of_log, write_archive
 
+from tallystick_admin.backup.salvage.survey import Survey
+from tallystick_admin.backup.salvage.surviving_files import SurvivingFiles
 from tallystick_node import limits
 from tallystick_node.applying.cited_payments import read_first_cited_block
 from tallystick_node.epochs import excerpts, table_file
 from tallystick_node.epochs.lost_history import LostHistory
 from tallystick_node.epochs.table_file import DamagedFileError
 from tallystick_node.object_store.storage import DirectoryStorage
-from tallystick_node.salvage.survey import Survey
-from tallystick_node.salvage.surviving_files import SurvivingFiles
 
 
 class Site:

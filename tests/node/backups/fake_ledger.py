@@ -9,11 +9,11 @@ from tests.differential.builders import raw
 from tests.ledger.governance import membership_history as members
 
 from tallystick.errors import ConnectionFailed
+from tallystick_admin.backup.archive.files import blocks_from
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_node import limits
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.backups.files import blocks_from
 from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.epochs.notes import sign_epoch
 

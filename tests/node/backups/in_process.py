@@ -9,15 +9,15 @@ import pytest
 from tests.node.access_tools import PartiesNode
 
 from tallystick import Client, Signer, SigningKey
-from tallystick_admin.backup import back_up
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.audit.replay import FileBlocks, audit
+from tallystick_admin.backup.copying import back_up
 from tallystick_ledger.governance import restore as restoration
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import FileBlocks, audit
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
 

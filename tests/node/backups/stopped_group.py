@@ -17,13 +17,13 @@ from tests.node.store_tools import append
 
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_admin import pki
-from tallystick_admin.backup import back_up
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.copying import back_up
+from tallystick_admin.backup.restore.node_directory import check_directory, restore_node
 from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_ledger.ids import NO_ID
 from tallystick_node import limits
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.restore import check_directory, restore_node
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.epochs.table_file import clear_cache
 from tallystick_node.peers.identity import NodeIdentity, initialise
 from tallystick_node.storage import LogEntry, Store

@@ -22,17 +22,17 @@ from typer.testing import CliRunner
 
 from tallystick import AccessDenied
 from tallystick.errors import TallystickError
-from tallystick_admin.archiving import collect_signatures, extend_archive
-from tallystick_admin.backup import Copied, back_up
-from tallystick_admin.backup_repair import repair
+from tallystick_admin.backup.archive.archiver import Archiver
+from tallystick_admin.backup.archive.files import Backup, BackupError, DamagedBackupError
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.archiving import collect_signatures, extend_archive
+from tallystick_admin.backup.copying import Copied, back_up
+from tallystick_admin.backup.repair import repair
+from tallystick_admin.backup.scrubbing import Scrubber
 from tallystick_admin.commands.backup_follow import Follower
-from tallystick_admin.scrubbing import Scrubber
 from tallystick_cli import app
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.proofs import checkpoints
-from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.epochs import notes
 from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, read_signed

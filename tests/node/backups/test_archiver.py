@@ -12,10 +12,10 @@ from tests.node.archive_tools import archive_once
 from tests.node.backups.fake_ledger import FakeLedger, short_epochs  # noqa: F401 - a fixture
 from tests.node.backups.verification import FAST
 
-from tallystick_admin.archiving import extend_archive
+from tallystick_admin.backup.archive import archiver
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archiving import extend_archive
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.backups import archiver
-from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.object_store.storage import DirectoryStorage
 

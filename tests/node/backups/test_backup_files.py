@@ -13,10 +13,10 @@ from tests.ledger.governance import membership_history as members
 from tests.node.access_tools import PartiesNode, world_in
 from tests.node.backups.in_process import audited, pay, reading, run
 
-from tallystick_admin.backup_repair import repair
+from tallystick_admin.backup.archive.files import Backup, BackupError, DamagedBackupError
+from tallystick_admin.backup.audit.replay import FileBlocks
+from tallystick_admin.backup.repair import repair
 from tallystick_ledger.genesis import Genesis
-from tallystick_node.admin.audit import FileBlocks
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.throttle import Throttle
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]

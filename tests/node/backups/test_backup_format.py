@@ -12,9 +12,8 @@ import pytest
 from tests.node.backup_tools import SignedLog
 
 from tallystick import InvalidArgument
-from tallystick_admin.backup_locations import open_storage
-from tallystick_node.backups.files import Backup, DamagedBackupError
-from tallystick_node.backups.log_files import (
+from tallystick_admin.backup.archive.files import Backup, DamagedBackupError
+from tallystick_admin.backup.archive.log_files import (
     CHUNK_BYTES,
     JoinedFiles,
     LogFileAppender,
@@ -22,7 +21,8 @@ from tallystick_node.backups.log_files import (
     LogFileError,
     verify,
 )
-from tallystick_node.backups.writer import BackupWriter
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.locations import open_storage
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage
 from tallystick_node.storage.damage_reports import DamageReports
 

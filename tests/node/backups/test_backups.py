@@ -23,7 +23,11 @@ from tests.node.history_tools import client_of, new_market, node_at
 from tallystick import AccessDenied, InsufficientFunds, InvalidArgument, Signer, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
-from tallystick_admin import backup as backing_up
+from tallystick_admin.backup import copying as backing_up
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archive.log_files import LogFileEntry
+from tallystick_admin.backup.audit.replay import AuditError, FileBlocks
+from tallystick_admin.backup.restore.node_directory import check_directory, restore_node
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
@@ -34,12 +38,8 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import operator_principal
 from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.records import Scope
-from tallystick_node.admin.audit import AuditError, FileBlocks
 from tallystick_node.app import Node
 from tallystick_node.applying.segment_writer import SegmentBuilder
-from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.log_files import LogFileEntry
-from tallystick_node.backups.restore import check_directory, restore_node
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError
 from tallystick_node.object_store.storage import CONTENTS_FILE

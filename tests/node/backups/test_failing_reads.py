@@ -6,12 +6,12 @@ from itertools import count
 
 from tests.node.backups.verification import FAST
 
-from tallystick_admin.archiving import extend_archive
-from tallystick_admin.scrubbing import Scrubber
+from tallystick_admin.backup.archive.archiver import Archiver
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archive.scrub_state import ScrubState, record_damage
+from tallystick_admin.backup.archiving import extend_archive
+from tallystick_admin.backup.scrubbing import Scrubber
 from tallystick_node import limits
-from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.scrub_state import ScrubState, record_damage
 from tallystick_node.epochs import table_file
 from tallystick_node.object_store.storage import DirectoryStorage, StorageError
 

@@ -8,16 +8,16 @@ from tests.ledger.governance.membership_history import OPERATORS
 from tests.node.backups.stopped_group import retimed
 from tests.node.backups.verification import size_of
 
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archive.used_decisions import mark_used
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.audit.replay import AuditError
+from tallystick_admin.backup.restore.final_backup import append_newest_log, retire_nodes_and_sign
+from tallystick_admin.backup.restore.node_directory import append_node_log
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import ProvedDecision, hash_of
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import AuditError
-from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
-from tallystick_node.backups.restore import append_node_log
-from tallystick_node.backups.used_decisions import mark_used
-from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.consensus.stale_replica import mark_original
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import NodeIdentity

@@ -26,6 +26,8 @@ from typer.testing import CliRunner
 
 from tallystick import PrincipalType, Scope, SigningKey
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_admin.backup.archive.check import audit_backup
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cli import app
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.genesis import Genesis
@@ -39,8 +41,6 @@ from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note, to_base64
 from tallystick_ledger.records import Quorum
 from tallystick_node.admin.key_backup import back_up_keys
-from tallystick_node.backups.check import audit_backup
-from tallystick_node.backups.files import Backup
 from tallystick_node.errors import WrongStoreError
 from tallystick_node.peers.identity import NodeIdentity
 

@@ -13,12 +13,12 @@ from tests.node.backups.verification import FAST
 from tests.node.salvage.small_ledger import attempt, run
 from typer.testing import CliRunner
 
-from tallystick_admin.backup_repair import repair, search_for_damage
-from tallystick_admin.scrubbing import Scrubber
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archive.scrub_state import ScrubState
+from tallystick_admin.backup.repair import repair, search_for_damage
+from tallystick_admin.backup.scrubbing import Scrubber
 from tallystick_cli import app
 from tallystick_node.admin.key_backup import back_up_keys
-from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.scrub_state import ScrubState
 from tallystick_node.epochs import table_file
 from tallystick_node.epochs.lost_history import LostHistory
 

@@ -15,20 +15,20 @@ from tests.node.history_tools import client_of, new_market, node_at
 
 from tallystick.errors import InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY
+from tallystick_admin.backup.archive.check import audit_backup
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.audit.replay import AuditResult
+from tallystick_admin.backup.restore import final_backup
+from tallystick_admin.backup.restore import ledger as module
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
-from tallystick_admin.restore import ledger as module
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.audit import AuditResult
-from tallystick_node.backups import final_backup
-from tallystick_node.backups.check import audit_backup
-from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.errors import ReplacedError, StartRefusedError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, INCARNATION_FILE, NodeIdentity

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 from tests.node.backups.fake_s3 import Service, serve
 
-from tallystick_admin.restore import ledger
-from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
+from tallystick_admin.backup.restore import ledger
+from tallystick_admin.backup.restore.ledger import Callbacks, Request, restore_ledger
 from tallystick_cli.support.output import CommandFailed
 from tallystick_node.object_store.s3_storage import Bucket
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE

@@ -11,8 +11,12 @@ from tests.ledger.governance.membership_history import NODES, OPERATORS, genesis
 
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import KeyFile, write_key_file
-from tallystick_admin.restore import running_nodes
-from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archive.used_decisions import UsedDecisions, restored_nodes
+from tallystick_admin.backup.audit.replay import AuditError
+from tallystick_admin.backup.restore import running_nodes
+from tallystick_admin.backup.restore.ledger import Callbacks, Request, restore_ledger
+from tallystick_admin.backup.restore.node_directory import is_restored
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.restore import Restoration, hash_of, sign
@@ -20,11 +24,7 @@ from tallystick_ledger.governance.restore_terms import LaterEnd
 from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.admin.audit import AuditError
 from tallystick_node.admin.key_backup import back_up_keys
-from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.restore import is_restored
-from tallystick_node.backups.used_decisions import UsedDecisions, restored_nodes
 from tallystick_node.consensus.stale_replica import is_copy
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
 from tallystick_node.object_store.storage import DirectoryStorage
@@ -75,7 +75,7 @@ def test_only_a_node_with_a_short_log_is_marked_as_agreed(group, days, is_agreed
 def test_a_full_restore_keeps_nothing_of_an_interrupted_short_one(group, monkeypatch):
     group.back_up(4, is_archive=True)
     monkeypatch.setattr(
-        "tallystick_node.backups.restore.install", Mock(side_effect=InterruptedError)
+        "tallystick_admin.backup.restore.node_directory.install", Mock(side_effect=InterruptedError)
     )
     with pytest.raises(InterruptedError):
         group.restore(1, 96, snapshot=1, allows_short_logs=True)
@@ -106,7 +106,7 @@ def test_an_interrupted_restore_cannot_start_and_resumes_only_the_same_log(
         if sequence == 5:
             raise InterruptedError
 
-    monkeypatch.setattr("tallystick_node.backups.restore._GROUP_BYTES", 1)
+    monkeypatch.setattr("tallystick_admin.backup.restore.node_directory._GROUP_BYTES", 1)
     group.back_up(6, is_archive=True)
     home, first, sequences = group.home(1), group.decision(), []
     with pytest.raises(InterruptedError):

@@ -10,12 +10,12 @@ from tests.node.backups.fake_ledger import FakeLedger
 from tests.node.backups.fake_s3 import Service, serve
 from tests.node.backups.verification import FAST, size_of
 
-from tallystick_admin.archiving import extend_archive
-from tallystick_admin.backup import back_up
-from tallystick_admin.backup_repair import repair
-from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import Backup, DamagedBackupError
-from tallystick_node.backups.writer import BackupWriter
+from tallystick_admin.backup.archive.archiver import Archiver
+from tallystick_admin.backup.archive.files import Backup, DamagedBackupError
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.archiving import extend_archive
+from tallystick_admin.backup.copying import back_up
+from tallystick_admin.backup.repair import repair
 from tallystick_node.object_store import s3_storage
 from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError, StorageInUseError
 from tallystick_proto.transport.s3 import S3Client, S3Error
@@ -137,7 +137,7 @@ def test_merges_keep_the_manifest_short_and_an_earlier_one_readable(follow, buck
 
 
 def test_a_reader_moves_on_when_a_merged_files_slot_is_reused(follow, bucket, ledger, monkeypatch):
-    monkeypatch.setattr("tallystick_node.backups.writer.ROTATING_SLOTS", 10)
+    monkeypatch.setattr("tallystick_admin.backup.archive.writer.ROTATING_SLOTS", 10)
     follow(1, 2, 3)
     reader = Backup(bucket())
     follow(*range(4, 20))

@@ -11,20 +11,20 @@ from tests.ledger.governance import changed_ledger as changed
 from tests.node.backups.fake_ledger import FakeLedger
 
 from tallystick.errors import AccessDenied, LedgerForked, ProtocolError
-from tallystick_admin.backup import _raise_if_diverged, back_up
-from tallystick_admin.backup_repair import repair
-from tallystick_admin.backup_sources import confirmed_steps, find_sources
-from tallystick_admin.commands import backup as command
-from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.proofs.checkpoints import Checkpoint, origin_of
-from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.backups.files import Backup, BackupError, LastEpoch
-from tallystick_node.backups.used_decisions import (
+from tallystick_admin.backup.archive.files import Backup, BackupError, LastEpoch
+from tallystick_admin.backup.archive.used_decisions import (
     UsedDecisions,
     record_restored_nodes,
     restored_nodes,
 )
-from tallystick_node.backups.writer import BackupWriter
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.copying import _raise_if_diverged, back_up
+from tallystick_admin.backup.repair import repair
+from tallystick_admin.backup.sources import confirmed_steps, find_sources
+from tallystick_admin.commands import backup as command
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.checkpoints import Checkpoint, origin_of
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.throttle import Throttle
 
 pytestmark = pytest.mark.usefixtures("disks")
@@ -229,7 +229,7 @@ def test_the_old_ledger_s_members_cannot_make_a_lying_node_essential(backup, res
     nodes, ledger.configured_endpoints = ledger.rules().nodes, ledger.endpoints
     ledger.rules = lambda **_: SimpleNamespace(nodes=nodes[1:])  # the old ledger has removed node 1
     ledger.node_history = SimpleNamespace(newest=SimpleNamespace(number=1, majority=2))
-    monkeypatch.setattr("tallystick_admin.backup_sources.statuses_at", lambda *_: nodes)
+    monkeypatch.setattr("tallystick_admin.backup.sources.statuses_at", lambda *_: nodes)
     assert {*find_sources(ledger, UsedDecisions.of(backup), None).endpoints} == {"1", "2", "3"}
 
 

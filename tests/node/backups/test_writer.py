@@ -9,10 +9,10 @@ from tests.ledger.governance import membership_history as members
 from tests.node.backups.stopped_group import retimed
 from tests.node.backups.verification import size_of
 
-from tallystick_node.admin.audit import AuditError
-from tallystick_node.backups.check import Trusted, audit_backup, signed_start
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.writer import BackupWriter
+from tallystick_admin.backup.archive.check import Trusted, audit_backup, signed_start
+from tallystick_admin.backup.archive.files import Backup, BackupError, DamagedBackupError
+from tallystick_admin.backup.archive.writer import BackupWriter
+from tallystick_admin.backup.audit.replay import AuditError
 from tallystick_node.epochs.table_file import clear_cache
 from tallystick_node.object_store.storage import DirectoryStorage, StorageError
 
@@ -105,7 +105,7 @@ def test_a_bucket_gets_a_file_for_each_commit_and_eight_are_merged(group, monkey
 
 def test_a_merge_reports_a_damaged_file_for_repair(group, monkeypatch):
     monkeypatch.setattr(DirectoryStorage, "can_append", False)
-    monkeypatch.setattr("tallystick_node.backups.writer._MERGE_FACTOR", 1)
+    monkeypatch.setattr("tallystick_admin.backup.archive.writer._MERGE_FACTOR", 1)
     backup = group.back_up(1, is_archive=True)
     (group.path / backup.contents.parts[0].name).write_bytes(b"")
     with closing(BackupWriter(backup)) as writer, pytest.raises(DamagedBackupError):

@@ -2,7 +2,7 @@
 
 import math
 
-from tallystick_node.backups.files import Backup
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_node.epochs.table_file import clear_cache
 from tallystick_node.throttle import Throttle
 

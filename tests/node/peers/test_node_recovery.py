@@ -15,6 +15,14 @@ import pytest
 from tests.client.fake_node import make_genesis
 from tests.node.store_tools import OWNER
 
+from tallystick_admin.node_recovery import (
+    NEW_INCARNATION_FILE,
+    PeerUnreachableError,
+    announce_recovery,
+    draft_statement,
+    find_nodes,
+    finish_recovery,
+)
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.node_recovery import (
@@ -27,14 +35,6 @@ from tallystick_ledger.governance.node_recovery import (
 from tallystick_ledger.ids import LedgerId, PublicKey, TimestampNs
 from tallystick_ledger.records import Members, NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.node_recovery import (
-    NEW_INCARNATION_FILE,
-    PeerUnreachableError,
-    announce_recovery,
-    draft_statement,
-    find_nodes,
-    finish_recovery,
-)
 from tallystick_node.consensus.stale_replica import is_copy, may_vote_again
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.limits import LISTEN_NS

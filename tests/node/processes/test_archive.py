@@ -12,13 +12,13 @@ from tests.cluster.nodes import Nodes, nodes_in, until
 from tests.earlier_clock import earlier_clock
 
 from tallystick import ConnectionFailed, errors
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.manage import LOG_FILE, stop_nodes
 from tallystick_cluster.membership import add_node
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.records.kinds import Scope
 from tallystick_node.admin.repair import PeerChannels
-from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.epochs.notes import SIGNED_FILE
 from tallystick_node.object_store.storage import CONTENTS_FILE

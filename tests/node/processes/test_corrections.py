@@ -10,8 +10,8 @@ import pytest
 from tests.cluster.nodes import Nodes, nodes_in, renew
 
 from tallystick import Client, Scope, Signer, SigningKey, errors
+from tallystick_admin.backup.audit.replay import NodeBlocks, audit
 from tallystick_ledger.genesis import Genesis
-from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 

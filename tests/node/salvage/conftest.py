@@ -14,9 +14,9 @@ from tests.node.salvage.small_ledger import DAYS, Site
 
 from tallystick import ArchiveUnavailable
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.ids import NO_ID
-from tallystick_node.backups.files import Backup
 from tallystick_node.writing.tick_proposer import Ticker
 
 DAY_S = 86_400

@@ -18,11 +18,11 @@ from typer.testing import CliRunner
 from tallystick import Client, Scope, Signer, SigningKey
 from tallystick.errors import TallystickError
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cli import app
 from tallystick_ledger.records import Authority, AuthorityOperation
 from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.admin.key_backup import back_up_keys
-from tallystick_node.backups.files import Backup
 from tallystick_node.epochs.table_file import clear_cache
 
 # Epochs 1 to 3 are only in the archive, 4 to 6 are also on the node, and 6 has the newest snapshot.

@@ -21,6 +21,7 @@ from tests.node.salvage.small_ledger import (
 
 from tallystick import PrincipalType, Signer, SigningKey
 from tallystick.keys.keyfile import KeyFile, read_key_file, write_key_file
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.governance.restore import (
     ProvedDecision,
@@ -29,7 +30,6 @@ from tallystick_ledger.governance.restore import (
     hash_of,
     sign,
 )
-from tallystick_node.backups.files import Backup
 
 pytestmark = pytest.mark.extended
 

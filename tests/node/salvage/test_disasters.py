@@ -24,9 +24,9 @@ from tests.node.salvage.small_ledger import (
 )
 
 from tallystick import ArchiveUnavailable, CorrectionTooLate
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.restore import node_directory as restore
 from tallystick_ledger.governance.members_file import MembersFile
-from tallystick_node.backups import restore
-from tallystick_node.backups.files import Backup
 from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.notes import SignedEpoch
 from tallystick_node.object_store.storage import DirectoryStorage
@@ -259,7 +259,7 @@ def test_a_restore_resumes(site, line, monkeypatch):
         patch.setattr(restore, "_GROUP_BYTES", 1)
         patch.setattr(Store, "write", write_once)
         after_the_node = Mock(side_effect=[OSError("second power cut"), None])
-        patch.setattr("tallystick_admin.restore.nodes.find_local_cluster", after_the_node)
+        patch.setattr("tallystick_admin.backup.restore.nodes.find_local_cluster", after_the_node)
         assert "power cut" in attempt(line)
         assert "second power cut" in attempt(line)
         run(line)

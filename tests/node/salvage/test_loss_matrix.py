@@ -23,8 +23,8 @@ from tests.node.salvage.small_ledger import (
     until,
 )
 
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_node.applying.segment_writer import SegmentBuilder
-from tallystick_node.backups.files import Backup
 
 pytestmark = pytest.mark.extended
 

@@ -15,9 +15,9 @@ from tests.node.salvage.small_ledger import (
     running,
 )
 
-from tallystick_admin import archiving
+from tallystick_admin.backup import archiving
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.commands import backup as command
-from tallystick_node.backups.files import Backup
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import StorageError, StorageInUseError
 

@@ -3,13 +3,13 @@
 import pytest
 from tests.ledger.governance.membership_history import OPERATORS
 
+from tallystick_admin.backup.archive.files import BackupError
+from tallystick_admin.backup.salvage.small_files import recover_decisions
+from tallystick_admin.backup.salvage.surviving_files import SurvivingFiles
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.governance.restore import Restoration, hash_of, sign
 from tallystick_ledger.proofs.checkpoints import origin_of
-from tallystick_node.backups.files import BackupError
 from tallystick_node.epochs.evidence import Evidence
-from tallystick_node.salvage.small_files import recover_decisions
-from tallystick_node.salvage.surviving_files import SurvivingFiles
 
 
 @pytest.mark.parametrize("known", [0, 1, 2, None])

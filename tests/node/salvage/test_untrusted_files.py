@@ -15,17 +15,17 @@ from tests.node.backups.in_process import decided
 from tests.node.salvage.small_ledger import ARCHIVE, attempt, remove, run
 from tests.tiers import first_in_ci
 
-from tallystick_admin.backup_repair import repair_from
+from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.repair import repair_from
+from tallystick_admin.backup.salvage.survey import Scope, Start
 from tallystick_admin.commands.backup import _build_report
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.restore import Restoration, sign
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.signed_chain import newest_signed_chain
-from tallystick_node.salvage.survey import Scope, Start
 
 pytestmark = [pytest.mark.usefixtures("short_epochs"), pytest.mark.thorough]
 DECIDE = "restore archive --decide --yes --accept-loss -k ./operator.key"

@@ -4,7 +4,7 @@ import pytest
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import absent_nodes, recoveries
 
-from tallystick_node.admin import node_recovery
+from tallystick_admin import node_recovery
 from tallystick_node.peers.incarnations import Incarnations
 from tallystick_node.storage import Store
 

@@ -8,7 +8,8 @@ import pytest
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import answers, disks, elections, restores
 
-from tallystick_node.backups import final_backup, restore
+from tallystick_admin.backup.restore import final_backup
+from tallystick_admin.backup.restore import node_directory as restore
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.successors import FullDiskTransfers

@@ -13,9 +13,9 @@ from tests.simulator.scenes.liars import order, payment_of
 from tests.simulator.simulation import Simulation
 from tests.simulator.virtual_loop import Process
 
-from tallystick_node.admin.audit import NodeBlocks
-from tallystick_node.backups import final_backup
-from tallystick_node.backups.restore import write_restored_log
+from tallystick_admin.backup.audit.replay import NodeBlocks
+from tallystick_admin.backup.restore import final_backup
+from tallystick_admin.backup.restore.node_directory import write_restored_log
 from tallystick_node.storage import Store
 
 Result = TypeVar("Result")

@@ -13,6 +13,7 @@ from tests.cluster.nodes import Nodes
 from tests.earlier_clock import earlier_clock
 
 from tallystick import ArchiveUnavailable, Scope
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway.errors import CreditPending
 from tallystick_gateway.store import maintenance
@@ -20,7 +21,6 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import RETURN
 from tallystick_gateway.top_up import float_account
 from tallystick_ledger.genesis import Genesis
-from tallystick_node.backups.files import Backup
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 

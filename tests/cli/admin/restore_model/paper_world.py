@@ -8,8 +8,8 @@ from tests.ledger.receipt_samples import GENESIS as SAMPLE
 from tests.ledger.receipt_samples import TIME_NS
 
 from tallystick.errors import InvalidArgument
-from tallystick_admin.restore import advice, outlook, steps
-from tallystick_admin.restore.plan import End, Facts, assess
+from tallystick_admin.backup.restore import advice, outlook, steps
+from tallystick_admin.backup.restore.plan import End, Facts, assess
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.node_recovery import VALID_NS

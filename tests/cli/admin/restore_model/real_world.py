@@ -16,8 +16,8 @@ from typer.testing import CliRunner
 
 from tallystick.errors import TallystickError
 from tallystick.keys.keyfile import read_key_file
+from tallystick_admin.backup.archive.files import Backup
 from tallystick_cli import app
-from tallystick_node.backups.files import Backup
 from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import NodeIdentity
 

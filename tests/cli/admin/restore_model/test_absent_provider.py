@@ -11,8 +11,8 @@ from tests.cli.admin.restore_model.story import DECIDE
 from tests.cluster.nodes import until
 from tests.released.programs import RELEASES, TODAY, python_sources
 
-from tallystick_node.backups.files import Backup
-from tallystick_node.backups.restore import restore_node
+from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.restore.node_directory import restore_node
 from tallystick_node.consensus.stale_replica import may_vote_again
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]

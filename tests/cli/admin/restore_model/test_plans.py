@@ -6,8 +6,8 @@ import pytest
 from tests.cli.admin.restore_model.paper_world import GENESIS, PaperWorld, member, operator
 from tests.cli.admin.restore_model.story import DECIDE, printed_command
 
-from tallystick_admin.restore.outlook import describe_replacement
-from tallystick_admin.restore.plan import Stage
+from tallystick_admin.backup.restore.outlook import describe_replacement
+from tallystick_admin.backup.restore.plan import Stage
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.restore_terms import NodeList, node_lists, sign_term
 from tallystick_ledger.records import Members, NodeKeys, NodeRole

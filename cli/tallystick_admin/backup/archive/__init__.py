@@ -1,0 +1,1 @@
+"""The files of a backup: their layout, and the code that writes and checks them."""

@@ -1,0 +1,1 @@
+"""Replays a log offline, and verifies every block."""

@@ -1,1 +1,0 @@
-"""Creates, verifies and restores backups of the ledger's log."""
