@@ -27,8 +27,12 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import read_key_file
 from tallystick.texts.text_files import read_json
 from tallystick_admin import pki
-from tallystick_cli.support.provider_proofs import FILE_NAME as PROOFS_FILE
-from tallystick_cli.support.provider_proofs import ProviderProof, encode_proofs, parse_proofs
+from tallystick_cli.support.operators.provider_proofs import FILE_NAME as PROOFS_FILE
+from tallystick_cli.support.operators.provider_proofs import (
+    ProviderProof,
+    encode_proofs,
+    parse_proofs,
+)
 from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode

@@ -20,8 +20,8 @@ from tallystick_admin import pki
 from tallystick_admin.agreed_membership import agreed_membership
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.node_status import DIRECT, POLL_S
+from tallystick_cli.support.operators.providers import is_provider_name
 from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.providers import is_provider_name
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member
 from tallystick_node.peers.certificates import is_valid_certificate

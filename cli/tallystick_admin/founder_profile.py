@@ -15,7 +15,7 @@ from tallystick.profile import FILE_NAME, find_profile, write_profile
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_admin.bundles import CA_PATH, Bundle
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
-from tallystick_cli.support.provider_proofs import ProviderProof, save_proofs
+from tallystick_cli.support.operators.provider_proofs import ProviderProof, save_proofs
 from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import PublicKey

@@ -30,8 +30,8 @@ from typing import Annotated, cast
 import typer
 
 from tallystick_cli.command_table import LazyGroup
-from tallystick_cli.support.exceptions import as_command_error
-from tallystick_cli.support.lost_interrupts import repeat_lost_interrupt
+from tallystick_cli.exceptions import as_command_error
+from tallystick_cli.lost_interrupts import repeat_lost_interrupt
 from tallystick_cli.support.output import exit_code_for, print_error
 
 app = typer.Typer(

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from tallystick_cli.command_registration import TITLES, Entry, Panels
+from tallystick_cli.help_types import use_plain_types
+from tallystick_cli.repeated_options import check_repeated_options
 from tallystick_cli.support.collector import importing
-from tallystick_cli.support.command_registration import TITLES, Entry, Panels
-from tallystick_cli.support.help_types import use_plain_types
-from tallystick_cli.support.repeated_options import check_repeated_options
 
 if TYPE_CHECKING:
     from typer._click.core import Command, Context
@@ -78,7 +78,7 @@ OWN: Final[Panels] = {
         "unit": _sdk_entry("unit:app", "Register currencies and tokens."),
         "account": _sdk_entry("account:app", "Open, show, freeze and close accounts."),
         "transfer": _sdk_entry("payments:transfer_app", "Pay from one account to another."),
-        "status": _sdk_entry("status:app", "Show the status of all nodes."),
+        "status": _sdk_entry("status.command:app", "Show the status of all nodes."),
     },
     "Money": {
         "issue": _sdk_entry("payments:issue_app", "Issue new units."),
@@ -89,13 +89,15 @@ OWN: Final[Panels] = {
             "Credit customers for payments made outside the ledger.",
             "gateway",
         ),
-        "refund": _sdk_entry("corrections:refund_app", "Refund a payment that you received."),
+        "refund": _sdk_entry(
+            "corrections.command:refund_app", "Refund a payment that you received."
+        ),
         "dispute": _sdk_entry(
-            "corrections:dispute_app", "Dispute a payment, or respond to a dispute."
+            "corrections.command:dispute_app", "Dispute a payment, or respond to a dispute."
         ),
         "exchange": _sdk_entry("exchange:app", "Swap one unit for another at a quoted rate."),
         "channel": _sdk_entry("channel:app", "Pay for many requests with signed vouchers."),
-        "netting": _sdk_entry("netting:app", "Net mutual debts and settle the remainder."),
+        "netting": _sdk_entry("netting.command:app", "Net mutual debts and settle the remainder."),
     },
     "Between ledgers": {
         "introduce": _sdk_entry("introduce:app", "Add a payee on another ledger, or a relayer."),
@@ -116,17 +118,19 @@ OWN: Final[Panels] = {
         ),
         "hold": _sdk_entry("hold:list_app", "List holds and their remaining amounts."),
         "claim": _sdk_entry("claim:app", "List, pay or waive charges that exceeded a hold."),
-        "meter": _sdk_entry("meter:app", "Price usage and pay for it in one step."),
+        "meter": _sdk_entry("meter.command:app", "Price usage and pay for it in one step."),
         "prices": _sdk_entry("prices:app", "Look up prices in public price catalogs, offline."),
     },
     "Selling": {
-        "card": _sdk_entry("card:app", "Publish, withdraw and show rate cards."),
+        "card": _sdk_entry("card.command:app", "Publish, withdraw and show rate cards."),
         "name": _sdk_entry("name:app", "Register names of models, meters and regions."),
         "quote": _sdk_entry("quote:app", "Sign and verify quotes for individual customers."),
         "reprice": _sdk_entry(
-            "corrections:reprice_app", "Recalculate a charge and refund the difference."
+            "corrections.command:reprice_app", "Recalculate a charge and refund the difference."
         ),
-        "bill": _sdk_entry("bill:app", "Show customers' charges for a month or another period."),
+        "bill": _sdk_entry(
+            "bill.command:app", "Show customers' charges for a month or another period."
+        ),
         "reconcile": _sdk_entry(
             "reconcile:app", "Compare a provider's request log with its earnings."
         ),
@@ -136,16 +140,18 @@ OWN: Final[Panels] = {
             "gateway",
         ),
         "address-book": _sdk_entry("address_book:app", "Import another party's names."),
-        "follow": _sdk_entry("statement:follow_app", "Keep the local history cache current."),
+        "follow": _sdk_entry(
+            "statement.command:follow_app", "Keep the local history cache current."
+        ),
         "marketplace": _sdk_entry(
             "marketplace:app", "Set up an internal marketplace from a plan file."
         ),
     },
     "Limits and grants": {
-        "key": _sdk_entry("key:app", "Create, delegate, revoke and recover signing keys."),
+        "key": _sdk_entry("key.command:app", "Create, delegate, revoke and recover signing keys."),
         "limit": _sdk_entry("limit:app", "Set spending limits on keys and accounts."),
         "mandate": _sdk_entry(
-            "meter:mandate_app", "Authorize a seller to charge an account, up to a cap."
+            "meter.command:mandate_app", "Authorize a seller to charge an account, up to a cap."
         ),
         "grant": _sdk_entry("grant:grant_app", "Pay a share of another principal's usage."),
         "list": _sdk_entry("grant:list_app", "Register the sellers or models that a grant covers."),
@@ -157,7 +163,7 @@ OWN: Final[Panels] = {
     },
     "Operating nodes": {
         "members": _sdk_entry("members:app", "Show and track the cluster's membership."),
-        "rules": _sdk_entry("rules:app", "Show or upgrade the ledger's rules version."),
+        "rules": _sdk_entry("rules.command:app", "Show or upgrade the ledger's rules version."),
         "proposal": _sdk_entry(
             "proposal:app", "List and sign proposals that need several operators."
         ),
@@ -168,10 +174,14 @@ OWN: Final[Panels] = {
             "repeated_references:app", "List payment references used more than once."
         ),
         "show": _sdk_entry("show:app", "Show the outcome of a submitted envelope."),
-        "statement": _sdk_entry("statement:app", "Summarise account activity for a period."),
+        "statement": _sdk_entry(
+            "statement.command:app", "Summarise account activity for a period."
+        ),
         "export": _sdk_entry("export:app", "Export postings and charges to files."),
-        "receipt": _sdk_entry("receipt:app", "Save a signed receipt that anyone can verify."),
-        "verify": _sdk_entry("receipt:verify_app", "Verify a signed receipt offline."),
+        "receipt": _sdk_entry(
+            "receipt.command:app", "Save a signed receipt that anyone can verify."
+        ),
+        "verify": _sdk_entry("receipt.command:verify_app", "Verify a signed receipt offline."),
         "checkpoint": _sdk_entry(
             "checkpoint:app", "Save a signed checkpoint and verify the log against it."
         ),

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tallystick_cli.support.command_registration import Entry, Panels
+from tallystick_cli.command_registration import Entry, Panels
 
 COMMANDS: Final[Panels] = {
     "Trying it out": {

@@ -19,7 +19,7 @@ from tests.cluster.nodes import until
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
-from tallystick_cli.commands.status import compare_digests
+from tallystick_cli.commands.status.command import compare_digests
 from tallystick_cluster import layout as layout_module
 from tallystick_cluster import manage
 from tallystick_cluster.errors import ClusterExistsError, NoClusterError, NodeStateError

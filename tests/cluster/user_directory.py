@@ -15,7 +15,7 @@ def cluster_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
     """The directory for the cluster, whose nodes are stopped afterwards."""
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     # The default deadline of a few seconds is too short for a busy machine.
-    monkeypatch.setattr("tallystick_cli.support.cluster_health._DEADLINE_S", 60.0)
+    monkeypatch.setattr("tallystick_cli.support.operators.cluster_health._DEADLINE_S", 60.0)
     monkeypatch.setattr("tallystick_cli.support.options._REACHABLE_WITHIN_S", 60.0)
     made = tmp_path / CLUSTER_DIRECTORY
     yield made

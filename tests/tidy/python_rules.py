@@ -106,6 +106,10 @@ FOLDER_LAYERS: Final = {
         options archive gateway scaling bench
     """,
     "tallystick_cli": "support * commands",
+    "tallystick_cli.support": "* operators",
+    "tallystick_cli.commands": """
+        *+bill+card+corrections+key+meter+netting+payout+receipt+rules+statement+status
+    """,
     "tallystick.prices": "data * adapters",
     "tallystick": """
         limits environment errors results texts prices keys profile_files profile profile_fast_path

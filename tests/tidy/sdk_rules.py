@@ -31,7 +31,7 @@ EXCEPTIONS: Final = {
     # These are parts of the `tallystick` command, or show the same report as one.
     "tallystick_cli.support": ("cli/* commands auditor/*", "subcommands share options and output"),
     "tallystick_cli.commands.trail": ("auditor/reports", "shows the report of `tallystick trail`"),
-    "tallystick_cli.support.cluster_health": (
+    "tallystick_cli.support.operators.cluster_health": (
         "reports/operator_nodes",
         "judges as `tallystick status` does",
     ),

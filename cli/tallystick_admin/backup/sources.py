@@ -19,7 +19,7 @@ from tallystick.errors import AccessDenied, TallystickError
 from tallystick.reading.node_status import NodeStatus
 from tallystick_admin.backup.archive.files import BackupError
 from tallystick_admin.backup.archive.used_decisions import UsedDecisions
-from tallystick_cli.support.restore_epochs import NodeEpoch, read_epoch, statuses_at
+from tallystick_cli.support.operators.restore_epochs import NodeEpoch, read_epoch, statuses_at
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import SignedReceipt

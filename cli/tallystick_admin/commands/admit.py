@@ -33,14 +33,14 @@ from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join_steps import load_ledger_info, read_join_file
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
-from tallystick_cli.support.consequences import review
 from tallystick_cli.support.formatting import counted
-from tallystick_cli.support.group import Group
+from tallystick_cli.support.operators.consequences import review
+from tallystick_cli.support.operators.group import Group
+from tallystick_cli.support.operators.pending_votes import require_one_newcomer
+from tallystick_cli.support.operators.proposals import propose
+from tallystick_cli.support.operators.provider_proofs import parse_proofs, save_proofs
+from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.options import Options
-from tallystick_cli.support.pending_votes import require_one_newcomer
-from tallystick_cli.support.proposals import propose
-from tallystick_cli.support.provider_proofs import parse_proofs, save_proofs
-from tallystick_cli.support.providers import Providers
 from tallystick_cli.support.session import Session
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.records import NodeKeys, decode

@@ -27,11 +27,11 @@ from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
 from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.operators.proposals import propose
+from tallystick_cli.support.operators.providers import Providers, is_provider_name
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed, Table
 from tallystick_cli.support.posted_records import try_read
-from tallystick_cli.support.proposals import propose
-from tallystick_cli.support.providers import Providers, is_provider_name
 from tallystick_cli.support.session import Session
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member

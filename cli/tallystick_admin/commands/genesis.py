@@ -23,7 +23,7 @@ from tallystick_admin.genesis_parameters import (
 from tallystick_admin.local_cluster import local_cluster
 from tallystick_cli.support.formatting import format_duration
 from tallystick_cli.support.genesis_file import read_genesis
-from tallystick_cli.support.group import minority_warnings
+from tallystick_cli.support.operators.group import minority_warnings
 from tallystick_cli.support.output import CommandFailed, Report
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode

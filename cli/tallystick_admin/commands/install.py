@@ -27,9 +27,9 @@ from tallystick_admin.founder_profile import (
     try_write_profile,
 )
 from tallystick_cli.support.genesis_file import read_genesis
+from tallystick_cli.support.operators.providers import provider_name
 from tallystick_cli.support.options import JsonOption
 from tallystick_cli.support.output import CommandFailed, Report
-from tallystick_cli.support.providers import provider_name
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import MAX_NODES, MAX_RAFT_ID

@@ -25,10 +25,10 @@ from tallystick_admin.commands.join_steps import (
 )
 from tallystick_admin.founder_profile import profile_facts
 from tallystick_cli.support.formatting import moment
-from tallystick_cli.support.group import Group
+from tallystick_cli.support.operators.group import Group
+from tallystick_cli.support.operators.proposals import propose
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report
-from tallystick_cli.support.proposals import propose
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeOperation

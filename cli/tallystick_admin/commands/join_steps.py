@@ -18,7 +18,7 @@ from tallystick_admin.commands.addresses import (
     settings,
 )
 from tallystick_admin.founder_profile import ProfileFiles, try_write_profile
-from tallystick_cli.support.provider_proofs import parse_proofs
+from tallystick_cli.support.operators.provider_proofs import parse_proofs
 from tallystick_cli.support.session import Session
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership

@@ -20,14 +20,14 @@ from tallystick.texts.escaping import for_terminal
 from tallystick.texts.text_files import read_json, read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.newcomer import assign_key, new_operator
-from tallystick_cli.support.consequences import review
 from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.operators.consequences import review
+from tallystick_cli.support.operators.pending_votes import require_one_newcomer
+from tallystick_cli.support.operators.proposals import describe, propose
+from tallystick_cli.support.operators.provider_proofs import read_proofs
+from tallystick_cli.support.operators.providers import Providers, provider_number
 from tallystick_cli.support.options import JsonOption, Options, ProfileOption
 from tallystick_cli.support.output import Report
-from tallystick_cli.support.pending_votes import require_one_newcomer
-from tallystick_cli.support.proposals import describe, propose
-from tallystick_cli.support.provider_proofs import read_proofs
-from tallystick_cli.support.providers import Providers, provider_number
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, PrincipalId

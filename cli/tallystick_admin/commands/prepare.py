@@ -48,10 +48,10 @@ from tallystick_admin.genesis_parameters import (
     DEFAULT_REFERENCE_DAYS,
     GenesisParameters,
 )
+from tallystick_cli.support.operators.provider_proofs import save_proofs
+from tallystick_cli.support.operators.providers import provider_name
 from tallystick_cli.support.options import JsonOption
 from tallystick_cli.support.output import Report, Table
-from tallystick_cli.support.provider_proofs import save_proofs
-from tallystick_cli.support.providers import provider_name
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.rules import DEFAULT

@@ -17,13 +17,13 @@ from tallystick_admin.commands.operator_keys import approve_key, request_key
 from tallystick_admin.providers.powers_report import powers_report
 from tallystick_admin.providers.removal import keys_left, plan_removal
 from tallystick_cli.support import keyring
-from tallystick_cli.support.consequences import review
 from tallystick_cli.support.formatting import counted, join_names
-from tallystick_cli.support.group import Group
+from tallystick_cli.support.operators.consequences import review
+from tallystick_cli.support.operators.group import Group
+from tallystick_cli.support.operators.proposals import describe, propose
+from tallystick_cli.support.operators.providers import Providers, provider_name
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.proposals import describe, propose
-from tallystick_cli.support.providers import Providers, provider_name
 from tallystick_cli.support.session import Session
 from tallystick_ledger.governance.membership import Membership
 

@@ -8,11 +8,11 @@ from tallystick.reading.powers import Powers
 from tallystick_admin.certificates import ListedAuthority, authorities_in
 from tallystick_admin.providers.units import read_units, unit_warnings
 from tallystick_cli.support.formatting import counted, join_names
-from tallystick_cli.support.group import Group, minority_warnings, quorum_warnings
+from tallystick_cli.support.operators.group import Group, minority_warnings, quorum_warnings
+from tallystick_cli.support.operators.pending_votes import adds_vote, summarize
+from tallystick_cli.support.operators.providers import Providers, provider_name
 from tallystick_cli.support.output import Report, Table
-from tallystick_cli.support.pending_votes import adds_vote, summarize
 from tallystick_cli.support.posted_records import try_read
-from tallystick_cli.support.providers import Providers, provider_name
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.records import NodeRole, Scope
 

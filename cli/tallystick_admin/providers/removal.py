@@ -8,11 +8,11 @@ from tallystick.reading.powers import Powers
 from tallystick_admin.certificates import authorities_in
 from tallystick_admin.providers.units import describe_issuers
 from tallystick_cli.support.formatting import join_names
-from tallystick_cli.support.group import Group, quorum_warnings
+from tallystick_cli.support.operators.group import Group, quorum_warnings
+from tallystick_cli.support.operators.pending_votes import summarize
+from tallystick_cli.support.operators.providers import Providers, provider_name
 from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.pending_votes import summarize
 from tallystick_cli.support.posted_records import try_read
-from tallystick_cli.support.providers import Providers, provider_name
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.records import (

@@ -8,8 +8,8 @@ from tallystick import Client, UnitTotals
 from tallystick.errors import AccessDenied, ProtocolError
 from tallystick.texts.amounts import format_amount
 from tallystick_cli.support.formatting import join_names
+from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.output import json_fields
-from tallystick_cli.support.providers import Providers
 from tallystick_ledger.ids import UnitId, issuance_account
 from tallystick_ledger.state_rows import AccountRow, UnitControlRow, UnitRow
 

@@ -288,7 +288,7 @@ _Reference = Annotated[str, typer.Option(help="Reference number of the court or 
 @app.command()
 def suspend(options: Options, account: _Account, reference: _Reference) -> None:
     """Suspend any account. Requires the operators' approval."""
-    from tallystick_cli.support.proposals import propose  # noqa: PLC0415 - rarely used
+    from tallystick_cli.support.operators.proposals import propose  # noqa: PLC0415 - rarely used
 
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
@@ -299,7 +299,7 @@ def suspend(options: Options, account: _Account, reference: _Reference) -> None:
 @app.command()
 def resume(options: Options, account: _Account, reference: _Reference) -> None:
     """Lift an account's suspension. Requires the operators' approval."""
-    from tallystick_cli.support.proposals import propose  # noqa: PLC0415 - rarely used
+    from tallystick_cli.support.operators.proposals import propose  # noqa: PLC0415 - rarely used
 
     with options.session(sends=True) as opened:
         found = opened.book.account(account)

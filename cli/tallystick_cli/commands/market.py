@@ -11,7 +11,7 @@ from tallystick.prices import STANDARD, Reading, Usage, UsageRefused
 from tallystick.reading.price_comparison import Listing, Offer
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.timestamps import parse_instant
-from tallystick_cli.commands.card import LINE_COLUMNS, line_cells, line_data
+from tallystick_cli.commands.card.command import LINE_COLUMNS, line_cells, line_data
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report, Table
 from tallystick_cli.support.price_options import (

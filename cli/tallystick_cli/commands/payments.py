@@ -10,7 +10,8 @@ import typer
 from tallystick.building.references import resolve_idempotency_key
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick_cli.commands import cross_ledger, payout
+from tallystick_cli.commands import cross_ledger
+from tallystick_cli.commands.payout import command as payout
 from tallystick_cli.support.amounts import AmountCommand, ParsedAmount
 from tallystick_cli.support.open_debts import debt_facts
 from tallystick_cli.support.options import (

@@ -13,7 +13,8 @@ from tallystick.texts.hexadecimal import bytes_of
 from tallystick_cli.support import invitations, keyring
 from tallystick_cli.support.address_book import ReplaceOption, require_name, require_unused
 from tallystick_cli.support.formatting import counted, join_names
-from tallystick_cli.support.group import minority_warnings
+from tallystick_cli.support.operators.group import minority_warnings
+from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.options import (
     JsonOption,
     Options,
@@ -23,7 +24,6 @@ from tallystick_cli.support.options import (
     session,
 )
 from tallystick_cli.support.output import Report, Table
-from tallystick_cli.support.providers import Providers
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import PrincipalId
 from tallystick_ledger.limits import KEY_BYTES

@@ -8,13 +8,13 @@ import typer
 from tallystick.errors import InvalidArgument
 from tallystick.resources.proposals import Order
 from tallystick.texts.escaping import for_terminal
-from tallystick_cli.support.consequences import warn
 from tallystick_cli.support.formatting import counted, moment
+from tallystick_cli.support.operators.consequences import warn
+from tallystick_cli.support.operators.pending_votes import replaced_key_warnings
+from tallystick_cli.support.operators.proposals import describe
+from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Table
-from tallystick_cli.support.pending_votes import replaced_key_warnings
-from tallystick_cli.support.proposals import describe
-from tallystick_cli.support.providers import Providers
 
 _TYPED_DIGITS: Final = 6  # A short prefix is enough: the record is on screen and cannot change.
 

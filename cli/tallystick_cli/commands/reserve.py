@@ -11,7 +11,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.off_ledger.quotes import Quote
 from tallystick.reading.price_comparison import ListedCard
-from tallystick_cli.commands.card import read_card
+from tallystick_cli.commands.card.command import read_card
 from tallystick_cli.support.amounts import AmountCommand, ParsedAmount
 from tallystick_cli.support.holds import (
     HoldArgument,

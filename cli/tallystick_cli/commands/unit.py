@@ -8,12 +8,12 @@ from tallystick.errors import InvalidArgument
 from tallystick.limits import UNIT_CHECK_S
 from tallystick_cli.support.address_book import ReplaceOption, UnitEntry
 from tallystick_cli.support.amounts import AmountCommand
-from tallystick_cli.support.consequences import review, successor_warning
 from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.operators.consequences import review, successor_warning
+from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report, Table
 from tallystick_cli.support.posted_records import try_read
-from tallystick_cli.support.providers import Providers
 from tallystick_cli.support.session import issuer_matcher
 
 app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tokens.")

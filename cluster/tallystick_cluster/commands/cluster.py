@@ -25,7 +25,7 @@ from tallystick_admin.genesis_parameters import (
     GenesisParameters,
 )
 from tallystick_admin.node_status import STATUS_TIMEOUT_S
-from tallystick_cli.commands.status import compare_digests
+from tallystick_cli.commands.status.command import compare_digests
 from tallystick_cli.support.output import Report, Table
 from tallystick_cli.support.progress import progress
 from tallystick_cluster import manage

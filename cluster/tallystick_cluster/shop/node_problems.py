@@ -17,15 +17,15 @@ from tallystick.limits import MAX_AHEAD_NS
 from tallystick.reading.node_health import HealthDetails
 from tallystick_admin.certificates import parse_ca_bundle
 from tallystick_admin.file_names import LATER_AUTHORITY_PREFIX
-from tallystick_cli.support.capacity import quota_problems
-from tallystick_cli.support.cluster_health import (
+from tallystick_cli.support.formatting import moment
+from tallystick_cli.support.operators.capacity import quota_problems
+from tallystick_cli.support.operators.cluster_health import (
     DAY_S,
     MIN_CERTIFICATE_S,
     ClusterHealth,
     Probe,
     probe_all,
 )
-from tallystick_cli.support.formatting import moment
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.shop.directory import Shop
 from tallystick_gateway.problems import Problem, ProblemKind, translatable

@@ -10,7 +10,7 @@ import pytest
 from tallystick.errors import InvalidArgument, TallystickError
 from tallystick.prices import Bundled, ImportPolicy, Reason, Seller, data, open_book
 from tallystick.resources import price_lists
-from tallystick_cli.support.rate_card_checks import check_rejections
+from tallystick_cli.commands.card.checks import check_rejections
 from tallystick_cluster.commands import dev
 from tallystick_cluster.dev.directory import DevMarket
 from tallystick_gateway.errors import ConfigurationError

@@ -10,8 +10,8 @@ from tests.cli.admin.restore_model.real_world import RealWorld
 from tests.cluster.nodes import until
 
 from tallystick import Client
-from tallystick_cli.support.cluster_health import probe_all
-from tallystick_cli.support.group import Group
+from tallystick_cli.support.operators.cluster_health import probe_all
+from tallystick_cli.support.operators.group import Group
 from tallystick_ledger.records import NodeRole
 from tallystick_ledger.state_rows import NodeRow
 

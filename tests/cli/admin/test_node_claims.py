@@ -16,9 +16,13 @@ from tallystick_admin.backup.archive.missing_records import SignedTreeHead, find
 from tallystick_admin.backup.restore.running_nodes import RunningNodes
 from tallystick_admin.backup.signed_files import signed_roots
 from tallystick_admin.errors import ClusterError
-from tallystick_cli.support.cluster_health import ClusterHealth, Probe, exclude_other_epochs
+from tallystick_cli.support.operators.cluster_health import (
+    ClusterHealth,
+    Probe,
+    exclude_other_epochs,
+)
+from tallystick_cli.support.operators.restore_epochs import NodeEpoch
 from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.restore_epochs import NodeEpoch
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note

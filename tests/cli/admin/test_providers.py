@@ -19,7 +19,7 @@ from tallystick_admin.certificates import Nodes, authorities_in
 from tallystick_admin.commands import install, provider
 from tallystick_admin.commands.newcomer import new_operator
 from tallystick_admin.errors import ClusterError
-from tallystick_cli.support.provider_proofs import ProviderProof, save_proofs
+from tallystick_cli.support.operators.provider_proofs import ProviderProof, save_proofs
 from tallystick_ledger.records import Quorum
 from tallystick_node.admin.join import JoinFile
 from tallystick_node.peers.identity import NodeIdentity

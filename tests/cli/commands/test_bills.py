@@ -9,8 +9,8 @@ from tests.cli.commands.command_line import Run, at_once, cluster, market, run
 
 from tallystick import CaptureSource, Client, parse_usage
 from tallystick.errors import InvalidArgument
+from tallystick_cli.commands.receipt.model_name_cache import FILE_NAME, cached_usage, look_up_usage
 from tallystick_cli.support.cited_records import find_record
-from tallystick_cli.support.model_name_cache import FILE_NAME, cached_usage, look_up_usage
 from tallystick_cli.support.options import session
 
 __all__ = ["at_once", "cluster", "market", "run"]  # fixtures

@@ -66,7 +66,7 @@ def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) ->
 
 @pytest.mark.thorough
 def test_missing_internal_module_is_not_reported_as_a_missing_extra(monkeypatch) -> None:
-    monkeypatch.setitem(sys.modules, "tallystick_cli.commands.key", None)
+    monkeypatch.setitem(sys.modules, "tallystick_cli.commands.key.command", None)
     with pytest.raises(ModuleNotFoundError):
         load("key")
 

@@ -9,7 +9,7 @@ from tallystick.errors import ConnectionFailed
 from tallystick.reading.node_health import HealthDetails, NodeCapacity, NodeHealth, OldLogStatus
 from tallystick.reading.node_status import decode_status
 from tallystick.reading.quotas import Quota
-from tallystick_cli.support.cluster_health import DAY_S, ClusterHealth, Probe
+from tallystick_cli.support.operators.cluster_health import DAY_S, ClusterHealth, Probe
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.thorough
@@ -104,7 +104,7 @@ def test_a_current_node_without_a_health_response_fails_the_check(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A proxy may route only the ledger service."""
-    monkeypatch.setattr("tallystick_cli.support.cluster_health._WITHOUT_HEALTH", ())
+    monkeypatch.setattr("tallystick_cli.support.operators.cluster_health._WITHOUT_HEALTH", ())
     ran = run("status", "--check", "--json")
     assert ran.exit_code == 1
     assert "could not be checked" in ran.json["problems"][0]

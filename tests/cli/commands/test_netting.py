@@ -115,7 +115,7 @@ def test_closing_names_a_disputed_debt(run: Run) -> None:
 def test_a_failed_read_for_the_report_does_not_stop_the_command(run: Run, monkeypatch) -> None:
     _join(run)
     failing = Mock(side_effect=ConnectionFailed("Refused."))
-    monkeypatch.setattr("tallystick_cli.support.carried_debts._read_each_member", failing)
+    monkeypatch.setattr("tallystick_cli.commands.netting.carried_debts._read_each_member", failing)
     _done(run, "transfer slate tab 10 IOU -k bob", "netting close IOU -k alice")
     assert "unknown, because" in run("netting", "fail", "IOU", "slate", "-k", "alice").out
 

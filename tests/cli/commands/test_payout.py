@@ -270,7 +270,7 @@ def test_ctrl_c_between_two_calls_reports_each_row(pay, monkeypatch):
         yield 0, rows[:1]
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("tallystick_cli.commands.payout._calls", one_call)
+    monkeypatch.setattr("tallystick_cli.commands.payout.command._calls", one_call)
     assert statuses(pay(CLEAN, "--json")) == ["PAID", "NOT_PAID"]
 
 

@@ -5,10 +5,10 @@ from tests.cli.commands.payout_files import REFUSED, SAME_PAYOUT, WITH_NOTICE
 
 from tallystick import InvalidArgument
 from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry
-from tallystick_cli.support.payout_cells import Payer
-from tallystick_cli.support.payout_file import PayoutRow, read_payout
-from tallystick_cli.support.payout_history import similar_keys_of
-from tallystick_cli.support.payout_keys import similar_keys
+from tallystick_cli.commands.payout.cells import Payer
+from tallystick_cli.commands.payout.file import PayoutRow, read_payout
+from tallystick_cli.commands.payout.history import similar_keys_of
+from tallystick_cli.commands.payout.keys import similar_keys
 from tallystick_cli.support.session import UnitFormat
 
 TILL, SHOP = b"t" * 16, b"s" * 16

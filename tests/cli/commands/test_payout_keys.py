@@ -2,7 +2,7 @@
 
 import pytest
 
-from tallystick_cli.support.payout_keys import key_problem
+from tallystick_cli.commands.payout.keys import key_problem
 
 
 @pytest.mark.parametrize(

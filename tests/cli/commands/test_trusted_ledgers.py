@@ -3,7 +3,7 @@
 import pytest
 
 from tallystick import ConfigurationError
-from tallystick_cli.support.trusted_ledgers import TrustedLedgers
+from tallystick_cli.commands.receipt.trusted_ledgers import TrustedLedgers
 
 
 def test_without_a_profile_the_error_asks_for_the_genesis_file(tmp_path, monkeypatch):

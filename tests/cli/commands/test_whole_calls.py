@@ -16,7 +16,7 @@ from tallystick import CardId, Client, NameKind, Overrun, Price, parse_usage
 from tallystick.base import blocking_calls
 from tallystick.errors import ConnectionFailed
 from tallystick.statements.commission import Totals, follow
-from tallystick_cli.support import call_corrections, call_search
+from tallystick_cli.commands.corrections import call_corrections, call_search
 from tallystick_gateway.billing.overcharges import refund_overcharge
 from tallystick_ledger.pricing import ALWAYS, Window
 

@@ -15,7 +15,7 @@ from tests.client.cluster_profile import open_market
 from tallystick import ArchiveUnavailable, Client
 from tallystick.reading.history import RecordPage
 from tallystick.texts.address_book import load_book
-from tallystick_cli.commands import netting_received
+from tallystick_cli.commands.netting import received as netting_received
 from tallystick_cli.support import open_debts
 
 __all__ = ["at_once", "cluster", "key_lookups", "run"]
@@ -225,7 +225,7 @@ def test_deposits_are_a_remainder_and_nobody_is_told_to_wire_them(labs):
 @pytest.mark.extended
 def test_show_works_without_the_history(labs, monkeypatch):
     labs.settle("b a 61")
-    monkeypatch.setattr("tallystick_cli.commands.netting_show.read_open_debts", unavailable)
+    monkeypatch.setattr("tallystick_cli.commands.netting.show.read_open_debts", unavailable)
     ran = labs.do("netting show IOU -k a")
     assert ("unpaid in a.due is unknown" in ran.err, "nothing" in ran.out) == (True, False)
 

@@ -119,7 +119,9 @@ def test_providers_share_meter_names_and_no_account_needs_a_name(run: Run, tmp_p
 def test_a_past_month_is_final_once_the_ledger_has_a_later_record(run: Run, monkeypatch) -> None:
     for line in STORY[:3]:
         run(*line.split())
-    monkeypatch.setattr("tallystick_cli.commands.bill.time", SimpleNamespace(time_ns=lambda: 2**62))
+    monkeypatch.setattr(
+        "tallystick_cli.commands.bill.command.time", SimpleNamespace(time_ns=lambda: 2**62)
+    )
     assert "Not final" in run("bill", "--month", "2100-01", "-k", "bob").err
     assert "Not final" not in run("bill", "--month", "2001-01", "-k", "bob").err
 

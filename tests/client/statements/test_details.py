@@ -10,7 +10,7 @@ from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements.cache.sqlite_projection import Projection
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
 from tallystick.texts.address_book import AccountEntry, AddressBook
-from tallystick_cli.commands.statement import (
+from tallystick_cli.commands.statement.command import (
     BREAKDOWNS,
     _referenced_names,
     _statement_rows,

@@ -9,7 +9,7 @@ from tests.cluster.shop_guide import DOCS
 from tallystick.reading.node_health import decode_health
 from tallystick.reading.node_status import decode_status
 from tallystick.reading.quotas import Quota
-from tallystick_cli.support.cluster_health import DAY_S, Probe
+from tallystick_cli.support.operators.cluster_health import DAY_S, Probe
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.shop import node_problems
 from tallystick_cluster.shop.directory import Shop

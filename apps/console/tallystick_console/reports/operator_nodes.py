@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tallystick import Client
 from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.resources.proposals import Order
-from tallystick_cli.support.cluster_health import ClusterHealth, Probe, probe_all
+from tallystick_cli.support.operators.cluster_health import ClusterHealth, Probe, probe_all
 from tallystick_console import limits
 
 _GAUGES: Final = {

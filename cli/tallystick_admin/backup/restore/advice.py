@@ -18,7 +18,7 @@ from tallystick_admin.backup.restore.plan import (
 )
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_cli.support.formatting import counted, name_nodes
-from tallystick_cli.support.group import describe_removal_commands
+from tallystick_cli.support.operators.group import describe_removal_commands
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.governance.restore_terms import NodeList
 from tallystick_node.object_store.storage import NoConditionalWritesError

@@ -18,7 +18,7 @@ from tallystick.reading.node_status import NodeStatus
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.backup.archive.used_decisions import UsedDecisions
 from tallystick_cli.support.formatting import counted, name_nodes
-from tallystick_cli.support.restore_epochs import read_epoch, statuses_at
+from tallystick_cli.support.operators.restore_epochs import read_epoch, statuses_at
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import NO_ID, PrincipalId
 from tallystick_ledger.signing.keys import SigningKey

@@ -36,7 +36,7 @@ from tallystick.environment import MACHINE
 from tallystick.statements import commission
 from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
-from tallystick_cli.commands import key_renewal
+from tallystick_cli.commands.key import renewal as key_renewal
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Payer, Restrictions
 from tallystick_gateway.hub import monitor

@@ -1,0 +1,1 @@
+"""`tallystick bill`, with its helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick card`, with its helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick refund`, `reprice` and `dispute`, with their helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick key`, with its helpers."""

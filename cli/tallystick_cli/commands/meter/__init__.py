@@ -1,0 +1,1 @@
+"""`tallystick meter` and `mandate`, with their helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick netting`, with its helpers."""

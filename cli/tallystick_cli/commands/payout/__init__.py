@@ -1,0 +1,1 @@
+"""`tallystick transfer --file`, and the reader of payout files."""

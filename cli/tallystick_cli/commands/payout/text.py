@@ -1,0 +1,177 @@
+"""Handles what saving and editing do to a payout file's text: encodings, quotes and commas."""
+
+import csv
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from tallystick.errors import InvalidArgument
+from tallystick.texts.csv_tables import CsvTable
+from tallystick_cli.commands.payout.cells import NUMBER, SCALE, Payer, currencies_in, quote
+from tallystick_cli.commands.payout.columns import Column, Columns, cell_at, role_of
+from tallystick_cli.commands.payout.keys import comment_mark
+from tallystick_cli.commands.payout.units import is_quantity
+from tallystick_ledger.errors import SavedTextError
+
+# The encodings of Excel's plain CSV, and UTF-8 for a file to which an editor added other bytes.
+_ENCODINGS: Final = ("cp1252", "gbk", "utf-8", "cp932", "cp950", "cp949", "cp1250", "cp1251")
+_MAX_SAMPLED_CELLS: Final = 500
+# What an unquoted comma leaves of 12,50 or 1,500.00 or 1.500,00, in the amount's cell and the next.
+_BEFORE_COMMA: Final = re.compile(r"\D*[0-9]+([. ][0-9]{3})*")
+_AFTER_COMMA: Final = re.compile(
+    r"([0-9]{1,9}|[0-9]{3}\.[0-9]+)(\s?([A-Za-z]{3,4}|[$€£¥￥]|美?元))?"
+)
+_PLAIN_NUMBER: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
+# Too long for cents or for a group of thousands.
+_LONG_INTEGER: Final = re.compile(r"[0-9]{4,}")
+# The numbers under such a heading can start with a zero.
+_CODE_HEADING: Final = re.compile(
+    "^(pin|otp|zip|plz)|(pin|post(al)?code)$|verification|phone|邮编|验证码"
+)
+_TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
+
+
+def decode_legacy(data: bytes) -> str:
+    """Decodes a file that is not UTF-8, in the encoding that reveals most headings and currencies.
+
+    Keys and account names are ASCII, so a wrong guess cannot change them.
+    """
+    cells = dict.fromkeys(x for x in re.split(rb'[,;\t\r\n"]', data) if not x.isascii())
+    sample = b",".join([*cells][:_MAX_SAMPLED_CELLS])
+    is_chinese = "\N{REPLACEMENT CHARACTER}" not in sample.decode("gb2312", "replace")
+
+    def score(encoding: str) -> tuple[int, bool]:
+        texts = [each.strip() for each in re.split("[,|]", sample.decode(encoding, "replace"))]
+        known = [x for x in texts if role_of(x) or currencies_in(x) or SCALE.search(x)]
+        return len(known), is_chinese and encoding == "gbk"
+
+    return data.decode(max(_ENCODINGS, key=score), "replace")
+
+
+class TextCheck:
+    """Finds rows that the CSV syntax has hidden, and cells that it has split."""
+
+    def __init__(self, text: str, table: CsvTable, columns: Columns, payer: Payer) -> None:
+        self._lines = text.split("\n")
+        self._table, self._columns, self._payer = table, columns, payer
+        after_amount = columns.amount.index + 1
+        self._following = next((x for x in columns.others if x.index == after_amount), None)
+        self._own_numbers = (
+            _own_numbers(columns.amount, self._following) if self._following else set()
+        )
+        self._has_quantity = bool(self._following and is_quantity(self._following))
+
+    def check_header(self) -> None:
+        """Raises `SavedTextError` if a payment is above the header, or inside a heading."""
+        table = self._table
+        for line, title in enumerate(table.titles, 1):
+            cells = next(csv.reader([title], delimiter=table.delimiter), [])
+            if all(self._required_cells(cells)) or self._looks_like_payment(title):
+                raise SavedTextError(
+                    "a row is above the header, as after sorting; move the header to the top", line
+                )
+        line = len(table.titles) + 1
+        further_lines = self._lines[line : line + "".join(table.header).count("\n")]
+        if any(map(self._looks_like_payment, further_lines)):
+            raise SavedTextError(
+                "a quotation mark makes the next rows part of a heading; delete it", line
+            )
+
+    def check_joined_lines(self, line: int, cells: Sequence[str]) -> None:
+        """Raises `InvalidArgument` if the row that ends in `line` hides other rows."""
+        lines = self._lines_of(line, cells)
+        if len(lines) > 1 and sum(map(self._looks_like_payment, lines)) > 1:
+            raise InvalidArgument(
+                f"Quotation marks join lines {line - len(lines) + 1} to {line} into one row, but "
+                "several of these lines look like payments.",
+                advice="Delete the stray quotation marks, or put the cell's text on one line.",
+            )
+
+    def check_cell_count(self, cells: Sequence[str]) -> None:
+        """Raises `InvalidArgument` if a row has a cell that no heading explains."""
+        header, after_amount = self._table.header, self._columns.amount.index + 1
+        is_split = (
+            after_amount < min(len(cells), len(header))
+            and not header[after_amount].strip()
+            and cells[after_amount].strip()[:1].isdecimal()
+        )
+        if is_split or "".join(cells[len(header) :]).strip():
+            raise InvalidArgument(
+                "It has more cells than there are headings.",
+                advice=f"Put quotation marks around a cell with {self._table.delimiter!r}.",
+            )
+
+    def split_amount(self, line: int, cells: Sequence[str]) -> str:
+        """Returns a problem if the amount and the next cell may be one number, as in `12,50`."""
+        index, width = self._columns.amount.index, len(self._table.header)
+        if self._table.delimiter != "," or len(cells) <= index + 1:
+            return ""
+        if self._following is None and len(cells) <= width:
+            return ""  # the next cell is the key, the payee or the payer
+        amount, following = cells[index].strip(), cells[index + 1].strip()
+        if not _may_be_one_number(amount, following):
+            return ""
+        joined = f"{amount},{following}"
+        if "".join(joined.split()) not in "".join("".join(self._lines_of(line, cells)).split()):
+            return ""  # quotation marks separate the cells
+        fits_column = following in self._own_numbers or self._is_quantity_with_unit(cells)
+        if len(cells) == width and fits_column:
+            return ""
+        return (
+            f"The amount could be {quote(amount)} or {quote(joined)}. Write it without a comma. "
+            "If these are two cells, make the amount the last column."
+        )
+
+    def _is_quantity_with_unit(self, cells: Sequence[str]) -> bool:
+        """Whether a row continues like `8,GB`. A split amount would move the number to `unit`."""
+        index = self._columns.amount.index + 2
+        has_unit = any(x.index == index and x.role == "unit" for x in self._columns.others)
+        unit = cell_at(cells, index)
+        return (
+            has_unit
+            and self._has_quantity
+            and unit[:1].isalpha()
+            and not self._payer.units_in(unit)
+        )
+
+    def _lines_of(self, last_line: int, cells: Sequence[str]) -> list[str]:
+        return self._lines[last_line - 1 - "".join(cells).count("\n") : last_line]
+
+    def _required_cells(self, cells: Sequence[str]) -> list[str]:
+        columns = self._columns.key, self._columns.payee, self._columns.amount
+        return [cell_at(cells, each.index) for each in columns]
+
+    def _looks_like_payment(self, line: str) -> bool:
+        """Whether a line would be a payment without its quotation marks and comment marks."""
+        line = line.removeprefix(comment_mark(line).partition(self._table.delimiter)[0])
+        cells = [each.strip() for each in line.replace('"', "").split(self._table.delimiter)]
+        key, payee, amount = self._required_cells(cells)
+        if _TYPICAL_KEY.fullmatch(key) and len(payee.split()) == 1 and NUMBER.fullmatch(amount):
+            return True
+        has_account = any(map(self._payer.may_be_account, cells))
+        return has_account and any(map(NUMBER.fullmatch, cells)) and sum(map(bool, cells)) > 2
+
+
+def _may_be_one_number(amount: str, following: str) -> bool:
+    return bool(_BEFORE_COMMA.fullmatch(amount) and _AFTER_COMMA.fullmatch(following))
+
+
+def _own_numbers(amount: Column, following: Column) -> set[str]:
+    """Returns the numbers that belong to the following column even after a whole amount.
+
+    Up to three digits never do, whatever the other rows have: they could be cents or thousands.
+    """
+    numbers = [*filter(_LONG_INTEGER.fullmatch, following.cells)]
+    if _CODE_HEADING.search(following.word):
+        return {*numbers}
+    if not all(map(_PLAIN_NUMBER.fullmatch, following.values)):
+        return set()
+    certain = [
+        cell
+        for before, cell in zip(amount.cells, following.cells, strict=True)
+        if _LONG_INTEGER.fullmatch(cell) and not _may_be_one_number(before, cell)
+    ]
+    if not any(each.startswith("0") for each in certain):
+        numbers = [each for each in numbers if not each.startswith("0")]
+    are_typical = 2 * len(numbers) > sum(map(bool, following.cells))
+    return {*numbers} if certain or (are_typical and not following.is_free_text) else set()

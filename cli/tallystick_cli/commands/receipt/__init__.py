@@ -1,0 +1,1 @@
+"""`tallystick receipt` and `verify`, with their helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick rules`, with its helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick statement` and `follow`, with their helpers."""

@@ -1,0 +1,1 @@
+"""`tallystick status`, with its helpers."""

@@ -1,0 +1,1 @@
+"""What operators' commands share: proposals, providers and the nodes' health."""

@@ -1,0 +1,158 @@
+"""Says what a change of operators or quorum means for the ledger, before anybody signs it."""
+
+import sys
+from collections.abc import Iterator, Sequence
+
+import typer
+
+from tallystick.texts.escaping import for_terminal
+from tallystick_cli.support.formatting import join_names
+from tallystick_cli.support.keyring import key_name
+from tallystick_cli.support.operators.group import minority_warnings, quorum_warnings
+from tallystick_cli.support.operators.pending_votes import pending_warnings
+from tallystick_cli.support.operators.proposals import describe
+from tallystick_cli.support.operators.providers import Providers
+from tallystick_cli.support.posted_records import try_read
+from tallystick_ledger.ids import PrincipalId, PublicKey
+from tallystick_ledger.records import (
+    Issuer,
+    Key,
+    KeyOperation,
+    Principal,
+    Quorum,
+    Raw,
+    Record,
+    ReferenceWindow,
+    Scope,
+)
+from tallystick_ledger.rules import THIRD
+
+_Records = Sequence[Record | Raw]
+_Votes = dict[PublicKey, PrincipalId]  # the operator of each OPERATE key
+
+
+def review(
+    providers: Providers, records: _Records, more: Sequence[str] = (), *, asks: bool = True
+) -> None:
+    """Prints the changes and their warnings. If `asks`, asks for confirmation on a terminal.
+
+    Raises:
+        typer.Abort: The operator declined.
+    """
+    for record in records:
+        typer.echo(for_terminal(f"To sign: {describe(providers, record)}."), err=True)
+    _print_warnings([*consequences(providers, records), *more])
+    if asks:
+        _confirm(providers)
+
+
+def warn(providers: Providers, records: _Records, *, asks: bool = True) -> None:
+    """Like `review`, but silent if the changes need no warning."""
+    if warnings := consequences(providers, records):
+        _print_warnings(warnings)
+        if asks:
+            _confirm(providers)
+
+
+def consequences(providers: Providers, records: _Records) -> list[str]:
+    """Returns warnings about the state after all of these records have taken effect."""
+    powers = providers.powers
+    if powers is None:
+        unchecked = f"The effect on the quorum and on restores was not checked. {providers.problem}"
+        return [unchecked] if providers.problem else []
+    before = {x.key: x.principal for x in powers.keys if x.scope is Scope.OPERATE}
+    after, quorum = _apply(records, before, powers.quorum)
+    count, warnings = len({*after.values()}), list[str]()
+    if (count, quorum) != (len(powers.operators), powers.quorum):
+        warnings += quorum_warnings(count, quorum)
+    warnings += minority_warnings(count, quorum, len(powers.operators))
+    warnings += [successor_warning(x.successor) for x in records if isinstance(x, Issuer)]
+    warnings += _lower_caps(providers, records)
+    warnings += _genesis_warnings(providers, before, after, quorum)
+    warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
+    for key in sorted(after.keys() - before.keys()):
+        is_new = after[key] not in powers.operators
+        vote = "a new vote" if is_new else f"the vote of {providers.label(after[key])}"
+        if after[key] != providers.opened.client.principal:
+            warnings.append(
+                f"Whoever holds the key {key.hex()} gets {vote}. Confirm with that party that it "
+                "has created this key itself, and that nobody else has it."
+            )
+    revoked = {each.key for each in records if isinstance(each, Key)}
+    for principal in sorted(powers.operators - {*after.values()}):
+        if left := [x for x in powers.keys if x.principal == principal and x.key not in revoked]:
+            keys = join_names([f"the {each.scope.name} key {each.key.hex()}" for each in left])
+            warnings.append(
+                f"{providers.label(principal)} stops being an operator, but keeps {keys}. "
+                "`tallystick provider remove` revokes all of a provider's keys."
+            )
+    return warnings
+
+
+def successor_warning(successor: PrincipalId) -> str:
+    return (
+        f"Whoever controls the principal {successor.hex()} can then issue this unit, up to any "
+        "ceiling. Confirm that ID with the successor itself, not with the operator who invited it."
+    )
+
+
+def _lower_caps(providers: Providers, records: _Records) -> Iterator[str]:
+    for cap in (each.cap for each in records if isinstance(each, ReferenceWindow)):
+        quotas = try_read(providers.opened.client.principals.quotas, None)
+        in_force = quotas.idempotency_keys.limit if quotas else 0  # older nodes do not report it
+        if cap < in_force:
+            yield (
+                f"This lowers the cap on idempotency keys from {in_force:,} to {cap:,} at once. A "
+                "payer that has more cannot use a new key until its old keys expire. "
+                "`tallystick rules references DAYS` keeps the cap."
+            )
+
+
+def _apply(records: _Records, votes: _Votes, quorum: int) -> tuple[_Votes, int]:
+    """Returns the OPERATE keys and the quorum after these records."""
+    after = dict(votes)
+    for record in records:
+        if isinstance(record, Quorum):
+            quorum = record.quorum
+        elif isinstance(record, Key) and record.operation is KeyOperation.REVOKE:
+            after.pop(record.key, None)
+        elif isinstance(record, Principal) or (
+            isinstance(record, Key) and record.scope is Scope.OPERATE
+        ):
+            after[record.key] = record.principal
+    return after, quorum
+
+
+def _genesis_warnings(
+    providers: Providers,
+    before: _Votes,
+    after: _Votes,
+    quorum: int,
+) -> Iterator[str]:
+    opened, powers = providers.opened, providers.powers
+    if (genesis := opened.client.genesis) is None or powers is None:
+        return
+    had, has = ({*genesis.operators} & each.keys() for each in (before, after))
+    still_needed = had - has if had - has and providers.rules_in_force().version < THIRD else ()
+    for key in sorted(still_needed):
+        yield (
+            f"The key {key_name(opened.directory, key)} is in the genesis. An upgrade of the rules "
+            f"needs {genesis.operator_quorum} of the {len(genesis.operators)} genesis keys even "
+            "after their revocation, so its owner must keep it."
+        )
+    needed_before, needed = (max(genesis.operator_quorum, x) for x in (powers.quorum, quorum))
+    if len(had) >= needed_before and len(has) < needed:
+        yield (
+            "The remaining genesis keys cannot restore a backup. The operators in office can, but "
+            "only if all nodes, and all programs that follow restores, have release 0.7.0 or later."
+        )
+
+
+def _print_warnings(warnings: Sequence[str]) -> None:
+    for each in warnings:
+        typer.echo(for_terminal(f"Warning: {each}"), err=True)
+
+
+def _confirm(providers: Providers) -> None:
+    if providers.opened.asks and sys.stdin.isatty() and sys.stdout.isatty():
+        typer.confirm("Sign this?", abort=True, err=True)
