@@ -21,9 +21,9 @@ from tallystick.profile import Profile
 from tallystick_bridge import metrics as relayer_metrics
 from tallystick_bridge.settings import Settings as RelayerSettings
 from tallystick_console import errors as console_errors
-from tallystick_gateway import error_codes
-from tallystick_gateway import errors as gateway_errors
 from tallystick_gateway import metrics as gateway_metrics
+from tallystick_gateway.problems import error_codes
+from tallystick_gateway.problems import errors as gateway_errors
 from tallystick_gateway.settings import Console, Settings
 from tallystick_ledger.codes import Code
 from tallystick_node import metrics as node_metrics

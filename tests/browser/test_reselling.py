@@ -29,7 +29,7 @@ from tests.earlier_clock import earlier_clock
 from tallystick.prices.data import LITELLM_DATE
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.web.text import translations
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(900), pytest.mark.extended]
 PNG, LONG = "iVBORw0KGgo=", "word " * 40_000

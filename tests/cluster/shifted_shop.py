@@ -21,7 +21,7 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.shop.directory import Shop
 from tallystick_gateway import Settings
 from tallystick_gateway.monitoring.problem_list import list_problems
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store import status
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import PROBLEMS

@@ -31,7 +31,7 @@ from tallystick_cluster.manage import kill_node
 from tallystick_cluster.shop import limits, nodes
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_node.config import NodeConfig
 
 DOCS = Path(__file__).parents[2] / "docs"

@@ -10,8 +10,8 @@ from pydantic import BaseModel, Field
 from tests.project.scripts import load
 
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH
-from tallystick_gateway.error_codes import ADMIN_ERRORS, CALL_ERRORS
-from tallystick_gateway.errors import CreditPending
+from tallystick_gateway.problems.error_codes import ADMIN_ERRORS, CALL_ERRORS
+from tallystick_gateway.problems.errors import CreditPending
 
 pytestmark = pytest.mark.thorough
 

@@ -121,10 +121,13 @@ FOLDER_LAYERS: Final = {
         * cache exports reconciliation reports+bills+grant_report _old_charges+_sales _cached_bills
         internal
     """,
+    "tallystick_gateway.problems": """
+        server_faults errors error_codes wording claim_problems server_problems seller_problems
+        refusals
+    """,
     "tallystick_gateway.customers": "key_records budgets plan *",
     "tallystick_gateway": """
-        limits server_faults errors error_codes wording claim_problems server_problems problems
-        refusals settings background price_lists isolation billing
+        limits problems settings background price_lists isolation billing
         metrics apis asgi facts upstreams store api_keys hub routing top_up customers revocations
         calls selling monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,

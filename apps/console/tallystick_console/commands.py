@@ -17,7 +17,7 @@ from tallystick_console.web import signed_links
 from tallystick_gateway.cli.audit import act_as_user
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
 from tallystick_gateway.customers.logins import origin_of, staff_login
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.settings import Console, Settings
 from tallystick_gateway.store import status
 from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role

@@ -9,7 +9,7 @@ from typing import Final
 
 from tallystick import TallystickError
 from tallystick_gateway import limits
-from tallystick_gateway.errors import log_bug
+from tallystick_gateway.problems.errors import log_bug
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 Job = Callable[[], Awaitable[object]]

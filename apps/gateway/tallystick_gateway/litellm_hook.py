@@ -38,7 +38,6 @@ from fastapi import HTTPException
 from litellm.integrations.custom_logger import CustomLogger
 
 from tallystick.environment import MACHINE
-from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import ApiKey, hash_of
 from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
@@ -49,7 +48,8 @@ from tallystick_gateway.calls.named_member import named_member
 from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.settle import settle
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import (
     ApiError,
     DatabaseUnavailable,
     JournalFull,

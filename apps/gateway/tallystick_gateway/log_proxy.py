@@ -25,7 +25,7 @@ from tallystick_gateway.apis import APIS
 from tallystick_gateway.apis.base import CAP_FIELDS, CHOICE_FIELDS, generated_text, logprob_tokens
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in, utf8_size
 from tallystick_gateway.apis.sse import EventParser
-from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.problems.errors import UpstreamError
 from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

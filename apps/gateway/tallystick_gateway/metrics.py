@@ -21,8 +21,8 @@ from prometheus_client import (
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import RecordedUsage
-from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.problems.errors import ConfigurationError
+from tallystick_gateway.problems.server_faults import ServerFault
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "tallystick_gateway_"

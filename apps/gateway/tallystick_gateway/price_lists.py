@@ -16,7 +16,7 @@ from tallystick.prices.time_windows import ALWAYS
 from tallystick.resources.price_lists import doubts_about
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.escaping import for_terminal
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import FREE
 from tallystick_gateway.settings.price_bands import price_name
 

@@ -15,8 +15,8 @@ from tallystick import InvalidArgument
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
 from tallystick_gateway.customers import removal
 from tallystick_gateway.customers.budgets import WINDOWS
-from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.acceptance import pause_provider
+from tallystick_gateway.problems.errors import NotFound
 from tallystick_gateway.store import (
     audit_log,
     customers,

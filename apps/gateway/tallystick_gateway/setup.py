@@ -31,8 +31,8 @@ from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.pricing import card_marker
 from tallystick_gateway.customers import enrolment
 from tallystick_gateway.customers.rules import NewMember
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.joining import publish_fee_card
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import FILE_NAME, Console, Route, Settings, as_toml
 from tallystick_gateway.store.directory import lock_directory
 

@@ -24,7 +24,7 @@ from tallystick_cli.support.formatting import moment
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Progress, Shop, ShopState
-from tallystick_gateway.problems import Problem, ProblemKind, translatable
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind, translatable
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.errors import NodeError

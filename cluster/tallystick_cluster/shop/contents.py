@@ -19,7 +19,7 @@ from tallystick_cluster.layout import CLUSTER_FILE
 from tallystick_cluster.shop.directory import Shop
 from tallystick_gateway import Settings
 from tallystick_gateway.billing.hold_journal import Journal
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store import audit_log, encryption, maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import journal_path

@@ -28,7 +28,7 @@ from tallystick_cli.support.operators.cluster_health import (
 )
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway.problems import Problem, ProblemKind, translatable
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind, translatable
 from tallystick_ledger.ids import NO_ID, PrincipalId
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.errors import NodeError

@@ -23,7 +23,7 @@ from tallystick_cluster.layout import HOST, ClusterLayout
 from tallystick_cluster.port_reassignment import is_taken, reassign_taken_ports
 from tallystick_cluster.shop import limits, node_problems
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import Restoration, parse_all

@@ -29,9 +29,9 @@ from tallystick_gateway import ApiKeys, Settings, background
 from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.managed import Customers
-from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.monitoring.problem_list import announce, clock_jump
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.errors import DatabaseUnavailable
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.runtime import server
 from tallystick_gateway.store import status
 from tallystick_gateway.store.audit_log import acting_as

@@ -7,7 +7,7 @@ import pytest
 
 from tallystick_gateway import ApiKeys, background, limits
 from tallystick_gateway.customers.key_cache import KeyCache
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 

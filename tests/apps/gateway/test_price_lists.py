@@ -9,8 +9,8 @@ from tests.apps.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import Gateway, demo_model
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.price_lists import read_prices
+from tallystick_gateway.problems.errors import ConfigurationError
 
 pytestmark = pytest.mark.thorough
 

@@ -13,8 +13,8 @@ from tallystick.resources import price_lists
 from tallystick_cli.commands.card.checks import check_rejections
 from tallystick_cluster.commands import dev
 from tallystick_cluster.dev.directory import DevMarket
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.price_lists import read_prices
+from tallystick_gateway.problems.errors import ConfigurationError
 
 FIELDS = {
     "input": "input_cost_per_token",

@@ -16,7 +16,7 @@ from tests.cluster.interrupted_shop import USD, InterruptedShop, completed_cost
 
 from tallystick import LimitOf, Overrun, read_key_file
 from tallystick.texts.timestamps import parse_instant
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 

@@ -14,7 +14,7 @@ from tests.cluster.shop_guide import invoke
 
 from tallystick import Client, SigningKey
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.settings.webhook import SECRET_VARIABLE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]

@@ -21,7 +21,7 @@ from tallystick_cluster.shop import setup
 from tallystick_cluster.shop.directory import Shop
 from tallystick_cluster.shop.run import StartOptions, _Monitor, running_ledger
 from tallystick_gateway import Route
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.settings import Console
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]

@@ -15,7 +15,7 @@ from tallystick import Client, ReferenceUsed
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_gateway.billing.hold_journal import Journal
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.directory import journal_path
 from tallystick_gateway.store.schema import LOGINS

@@ -15,7 +15,7 @@ from tests.earlier_clock import earlier_clock
 
 from tallystick.texts.text_files import write_text
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 
 pytestmark = [pytest.mark.extended, pytest.mark.cluster, pytest.mark.timeout(400)]
 

@@ -37,7 +37,7 @@ from tallystick_cluster.shop.backup_process import BackupWriter
 from tallystick_cluster.shop.directory import Progress, Shop
 from tallystick_cluster.shop.fencing import Fence
 from tallystick_gateway import Settings
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.database import Database
 from tallystick_ledger.genesis import Genesis

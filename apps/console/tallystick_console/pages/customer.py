@@ -32,14 +32,14 @@ from tallystick_console.pages.summaries import (
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers.lookup import Customer, Member
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     CreditConflict,
     CreditFailed,
     CreditHeld,
     CreditPending,
     Rejected,
 )
-from tallystick_gateway.problems import Problem
+from tallystick_gateway.problems.seller_problems import Problem
 from tallystick_gateway.store import debits
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.store.logins import Role

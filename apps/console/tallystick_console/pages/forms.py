@@ -12,7 +12,7 @@ from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.customers.lookup import Customer, Ends, Member
-from tallystick_gateway.errors import Conflict, DebitPending, NameTaken, NotFound, Rejected
+from tallystick_gateway.problems.errors import Conflict, DebitPending, NameTaken, NotFound, Rejected
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
 
 _LABELS: Final = {

@@ -23,7 +23,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.customers import rules
 from tallystick_gateway.customers.lookup import Customer, Member
-from tallystick_gateway.errors import NameTaken, NotFound
+from tallystick_gateway.problems.errors import NameTaken, NotFound
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()

@@ -35,10 +35,10 @@ from tallystick_console.pages.price_fields import (
 )
 from tallystick_console.pages.servers import servers_page
 from tallystick_console.web.site import PageRequest, Pages
-from tallystick_gateway.errors import Rejected
 from tallystick_gateway.facts.costs import Cost, Shortfall, read_rates
 from tallystick_gateway.facts.model import ModelFacts, ModelKind
 from tallystick_gateway.limits import MAX_AUTO_CAP, MIN_AUTO_CAP
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.models import PRICE_NUMBER, NewModel, version_of
 from tallystick_gateway.settings.price_bands import by_band, from_bands, has_bands, split_name

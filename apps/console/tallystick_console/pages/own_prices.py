@@ -29,9 +29,9 @@ from tallystick_console.pages.price_fields import (
 )
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
-from tallystick_gateway.errors import ApiError
 from tallystick_gateway.facts.costs import Shortfall
 from tallystick_gateway.facts.model import ModelFacts
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.models import is_large_change, version_of
 from tallystick_gateway.selling.settings_file import saved_settings, valid_route

@@ -11,10 +11,10 @@ from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
-from tallystick_gateway.errors import Rejected
 from tallystick_gateway.facts.costs import CHARGEABLE, rate_of, read_rates
 from tallystick_gateway.facts.model import MAX_OUTPUT, ModelFacts
 from tallystick_gateway.limits import MIN_AUTO_CAP
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.models import PRICE_NUMBER
 from tallystick_gateway.settings import Route

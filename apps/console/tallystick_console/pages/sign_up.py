@@ -17,8 +17,8 @@ from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.customers.managed import CustomerDetails
 from tallystick_gateway.customers.rules import clean
 from tallystick_gateway.customers.sign_up import invitation_url, look_up, open_kinds, sign_up
-from tallystick_gateway.errors import CodeExpired, CodeNotFound, CodeUsed
 from tallystick_gateway.limits import MAX_SIGN_UP_DAYS, SIGN_UP_DAYS
+from tallystick_gateway.problems.errors import CodeExpired, CodeNotFound, CodeUsed
 from tallystick_gateway.store import sign_ups
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.payments import MAX_NOTE_CHARACTERS

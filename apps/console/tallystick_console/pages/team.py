@@ -37,8 +37,8 @@ from tallystick_gateway.customers.member_import import (
     read_restrictions,
 )
 from tallystick_gateway.customers.teams import MemberState
-from tallystick_gateway.errors import Rejected
 from tallystick_gateway.limits import MAX_TEAM_MEMBERS
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()

@@ -13,7 +13,7 @@ from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import amount_field
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     CodeExpired,
     CodeNotFound,
     CodeUsed,

@@ -17,7 +17,7 @@ from tallystick.statements.reports import Dimension, Selection
 from tallystick_console import limits
 from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_gateway.customers.lookup import Lookup
-from tallystick_gateway.errors import log_bug
+from tallystick_gateway.problems.errors import log_bug
 from tallystick_proto.clock import MonotonicEvent
 
 _WEEK_DAYS: Final = 7

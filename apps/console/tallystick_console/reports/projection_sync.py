@@ -37,7 +37,7 @@ from tallystick.statements.cache.sqlite_projection import Followed, Projection, 
 from tallystick.statements.internal import ChargeReader, Retention, SlimProjection, SlimSync
 from tallystick.statements.reports import EntryKind, Selection
 from tallystick_console import limits
-from tallystick_gateway.errors import log_bug
+from tallystick_gateway.problems.errors import log_bug
 from tallystick_proto.clock import MonotonicEvent
 
 _LOG: Final = logging.getLogger("tallystick.console")

@@ -12,7 +12,7 @@ from starlette.responses import Response
 from tallystick import TallystickError
 from tallystick.environment import MACHINE
 from tallystick_console import limits
-from tallystick_gateway.errors import log_bug
+from tallystick_gateway.problems.errors import log_bug
 
 _T = TypeVar("_T")
 

@@ -33,8 +33,8 @@ from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
 from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, PageRequest, Site, Viewer
-from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.problems.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.logins import CONSOLE_PATH
 

@@ -20,7 +20,9 @@ from markupsafe import Markup
 
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.escaping import for_shell, for_terminal
-from tallystick_gateway.problems import translatable as translatable  # noqa: PLC0414 - for pages
+from tallystick_gateway.problems.seller_problems import (
+    translatable as translatable,  # noqa: PLC0414 - for pages
+)
 
 PACKAGE: Final = Path(__file__).parent.parent
 LANGUAGES: Final = {"en": "English", "zh-CN": "中文"}

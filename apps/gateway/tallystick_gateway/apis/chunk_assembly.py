@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
-from tallystick_gateway.errors import malformed_response
+from tallystick_gateway.problems.errors import malformed_response
 
 _APPENDED: Final = frozenset(
     """

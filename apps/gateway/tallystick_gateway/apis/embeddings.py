@@ -14,7 +14,7 @@ from tallystick_gateway.apis.json_codec import Json, RawJson, as_object, dumps, 
 from tallystick_gateway.apis.request_allowlist import Schema, text
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.errors import UpstreamError, malformed_response
+from tallystick_gateway.problems.errors import UpstreamError, malformed_response
 
 _DATA: Final = re.compile(rb'"data"\s*:\s*(?=\[)')
 

@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 import orjson
 
 from tallystick_gateway import limits
-from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
+from tallystick_gateway.problems.errors import ApiError, invalid_request, malformed_response
 
 Json: TypeAlias = dict[str, Any]
 _COMPRESSION: Final = re.compile(r"\b(gzip|deflate|br|zstd|compress)\b")

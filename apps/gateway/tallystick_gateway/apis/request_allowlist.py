@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 from tallystick_gateway.apis.json_codec import Json, as_object, dumps, utf8_size
-from tallystick_gateway.errors import ApiError, invalid_request
+from tallystick_gateway.problems.errors import ApiError, invalid_request
 from tallystick_gateway.settings import Route
 from tallystick_gateway.settings.admitted_types import (
     ITEMS,

@@ -29,7 +29,7 @@ from tallystick_gateway.apis.response_items import SEND_ALL, client_tool, input_
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import ABORT_REASONS, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.errors import ApiError, CallAborted, malformed_response
+from tallystick_gateway.problems.errors import ApiError, CallAborted, malformed_response
 
 # Codex announces the format of its request with these flags. Its other headers identify the user's
 # installation and session, or remove fields from the response.

@@ -4,7 +4,7 @@ from typing import Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, dumps
-from tallystick_gateway.errors import malformed_response
+from tallystick_gateway.problems.errors import malformed_response
 
 DONE: Final = b"[DONE]"
 KEEP_ALIVE: Final = b": keep-alive\n\n"

@@ -12,8 +12,8 @@ from typing import Final
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object
-from tallystick_gateway.errors import UpstreamError, retry_after_header
-from tallystick_gateway.server_faults import ServerFault, VendorLimit
+from tallystick_gateway.problems.errors import UpstreamError, retry_after_header
+from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.settings import Route
 
 CONTEXT_LENGTH: Final = "context_length_exceeded"

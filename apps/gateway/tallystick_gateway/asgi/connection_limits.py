@@ -16,7 +16,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from tallystick_gateway import background, limits
 from tallystick_gateway.apis.json_codec import dumps
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 
 CONNECTION: Final = "tallystick.connection"  # its key in the ASGI scope's state
 _READ_BYTES: Final = 256 << 10  # what the event loop reads from a socket at a time

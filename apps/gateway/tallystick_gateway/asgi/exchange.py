@@ -9,12 +9,13 @@ from typing import cast
 from starlette.datastructures import QueryParams
 from starlette.types import Receive, Scope
 
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import compression_of
 from tallystick_gateway.asgi.connection_limits import CONNECTION, Connection
 from tallystick_gateway.asgi.responder import Responder
-from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.isolation.memory import Allocation
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, invalid_request
 
 
 class Disconnected(Exception):  # noqa: N818 - not an error of the gateway

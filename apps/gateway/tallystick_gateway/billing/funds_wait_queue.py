@@ -32,7 +32,7 @@ from tallystick import (
     RecordRefused,
 )
 from tallystick_gateway import limits
-from tallystick_gateway.errors import FundsBusy
+from tallystick_gateway.problems.errors import FundsBusy
 
 _T = TypeVar("_T")
 MANDATE_EXCEEDED: Final = "MANDATE_EXCEEDED"

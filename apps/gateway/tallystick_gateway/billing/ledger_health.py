@@ -25,7 +25,7 @@ from tallystick import (
 )
 from tallystick.profile import load_profile
 from tallystick_gateway import limits
-from tallystick_gateway.errors import Throttled
+from tallystick_gateway.problems.errors import Throttled
 from tallystick_proto.clock import PROCESS_CLOCK
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from tallystick import AsyncClient, InvalidArgument, NameId, NameKind, PrincipalId, Signer
 from tallystick.texts.name_validation import require_distinct, require_name_size
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 
 LedgerName = tuple[NameKind, str]
 

@@ -49,7 +49,7 @@ from tallystick.prices.meters import SAME_AS, Group
 from tallystick.resources.price_lists import NO_CARD
 from tallystick_gateway import limits
 from tallystick_gateway.billing.names import LedgerName, ProviderNames
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import FREE
 from tallystick_gateway.settings.price_bands import by_band, from_bands, has_bands
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import ResponseParser
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.upstreams.body import UpstreamBody
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS
 

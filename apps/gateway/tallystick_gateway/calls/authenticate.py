@@ -5,14 +5,14 @@ A key that acts for its team's members is exchanged for the named member once th
 
 from collections.abc import Callable, Mapping
 
-from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
 from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.calls.x402 import PAYMENT_HEADER, claimed_principal
 from tallystick_gateway.customers.acting import narrow
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.routing.plan import Caller
 
 

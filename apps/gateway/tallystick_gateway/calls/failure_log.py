@@ -10,8 +10,8 @@ from typing import Final
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
-from tallystick_gateway.errors import ApiError, DatabaseUnavailable, UpstreamError
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.problems.errors import ApiError, DatabaseUnavailable, UpstreamError
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.store import failed_requests
 from tallystick_gateway.store.async_database import AsyncDatabase

@@ -22,7 +22,7 @@ from functools import partial
 from weakref import WeakKeyDictionary
 
 from tallystick import AsyncClient, FundsRefused, GrantState, InsufficientFunds, TallystickError
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.allowances import Allowances, CallAllowance
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -34,7 +34,8 @@ from tallystick_gateway.billing.spendable import SpendableAmount, read_allowance
 from tallystick_gateway.calls.caps import UnfundedCall, largest_cap
 from tallystick_gateway.calls.funds_refusals import raise_unless_shortage, shortage_error
 from tallystick_gateway.calls.mandates import MandateRenewals
-from tallystick_gateway.errors import ApiError, FundsBusy, drop_frames
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, FundsBusy, drop_frames
 from tallystick_gateway.settings import FREE
 
 

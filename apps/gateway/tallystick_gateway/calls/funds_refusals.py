@@ -2,13 +2,14 @@
 
 from tallystick import CapExceeded, FundsRefused, LimitExceeded, TallystickError
 from tallystick.texts.timestamps import format_instant
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
 from tallystick_gateway.billing.spendable import Ceiling, Cure, SpendableAmount
 from tallystick_gateway.calls.caps import UnfundedCall
-from tallystick_gateway.errors import ApiError, FundsBusy, retry_after_header
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, FundsBusy, retry_after_header
 from tallystick_ledger.ids import NS_PER_S
 
 

@@ -9,7 +9,7 @@ from tallystick_gateway.apis.base import Api
 from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.customers.acting import HEADER_PREFIX, USER_FIELD
 from tallystick_gateway.customers.rules import normalize
-from tallystick_gateway.errors import Rejected, invalid_request
+from tallystick_gateway.problems.errors import Rejected, invalid_request
 
 
 def named_member(source: str, api: Api, body: Json, headers: Iterable[tuple[bytes, bytes]]) -> str:

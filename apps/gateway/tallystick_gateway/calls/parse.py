@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Api
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
@@ -13,6 +13,7 @@ from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.calls.x402 import PAYMENT_HEADER, X402
 from tallystick_gateway.isolation.fairness import CpuBudget
 from tallystick_gateway.isolation.memory import Allocation, size_of
+from tallystick_gateway.problems import refusals
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.routing.plan import Caller, Plan
 

@@ -14,7 +14,7 @@ from tallystick import (
     TallystickError,
     UnknownKey,
 )
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
 from tallystick_gateway.billing.hold import Hold, NoHold
@@ -24,9 +24,10 @@ from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.recount import Recount
 from tallystick_gateway.calls.route import NO_PRICES, exceeds_ceiling
 from tallystick_gateway.calls.x402 import X402
-from tallystick_gateway.errors import ApiError, FundsBusy, PaymentRequired, drop_frames
 from tallystick_gateway.isolation.fairness import LoopMonitor
 from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, FundsBusy, PaymentRequired, drop_frames
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.upstreams.client import Upstreams
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker, size_prompt

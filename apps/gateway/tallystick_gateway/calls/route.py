@@ -7,12 +7,13 @@ from typing import Final
 
 from tallystick import InvalidArgument, Meter, TallystickError, Unpriced, Usage
 from tallystick.prices.meters import Group
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.isolation.fairness import LoopMonitor
+from tallystick_gateway.problems import refusals
 from tallystick_gateway.routing.catalog import Upstream
 from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.routing.plan import Plan

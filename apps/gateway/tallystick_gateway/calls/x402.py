@@ -29,14 +29,15 @@ from tallystick import (
     X402Payment,
 )
 from tallystick.holding.offers import find_mismatch
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.billing.hold import Hold
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import ANONYMOUS, Payee
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.billing.settlement import journal_entry
-from tallystick_gateway.errors import ApiError, DatabaseUnavailable, PaymentRefused
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, DatabaseUnavailable, PaymentRefused
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.store import admission
 from tallystick_gateway.store.async_database import AsyncDatabase

@@ -12,7 +12,7 @@ from tallystick_cli.support.formatting import counted, moment
 from tallystick_cli.support.options import JsonOption
 from tallystick_cli.support.output import Report, Table
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store import maintenance, migrations, uncharged_calls
 from tallystick_gateway.store.database import Database

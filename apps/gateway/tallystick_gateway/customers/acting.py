@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick_gateway.customers.budgets import Budget
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store import terms
 from tallystick_gateway.store.key_rows import ApiKey
 from tallystick_gateway.store.members import MAIN

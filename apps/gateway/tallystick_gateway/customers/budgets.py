@@ -35,7 +35,7 @@ from tallystick.texts.amounts import parse_amount
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import UNLIMITED
 from tallystick_gateway.customers import key_records
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 
 UTC: Final = "UTC"
 WINDOWS: Final = {

@@ -36,9 +36,10 @@ from tallystick import (
 )
 from tallystick.limits import LOCAL_LOG_NS
 from tallystick.statements._charges import added_to_hold, billed, moved_amounts
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payee, Payer
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError
 
 _T = TypeVar("_T")
 _KINDS: Final = (Kind.RESERVE, Kind.EXTEND, Kind.CAPTURE)

@@ -37,7 +37,7 @@ from tallystick_gateway.customers.lease import lease
 from tallystick_gateway.customers.ledger_reads import read_ledger
 from tallystick_gateway.customers.plan import key_chains
 from tallystick_gateway.customers.teams import Teams
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store import (
     audit_log,
     custody_seed,

@@ -34,7 +34,7 @@ from tallystick_gateway.customers.plan import Request, Restores
 from tallystick_gateway.customers.plan.periods import is_wider_than
 from tallystick_gateway.customers.reconcile import Outcome, Reconciler, open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import NotFound
+from tallystick_gateway.problems.errors import NotFound
 from tallystick_gateway.store import customers, key_changes, key_rows, members, terms
 from tallystick_gateway.store.api_keys import ApiKeys
 from tallystick_gateway.store.customers import Customer

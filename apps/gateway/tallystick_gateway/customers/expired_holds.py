@@ -7,7 +7,7 @@ from functools import partial
 
 from tallystick import AccountId
 from tallystick_gateway.billing.expired_holds import ExpiredHold
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store import expired_holds
 from tallystick_gateway.store.async_database import AsyncDatabase
 

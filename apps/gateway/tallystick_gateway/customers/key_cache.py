@@ -12,7 +12,7 @@ from typing import Final
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.store.async_database import NO_ANSWER, AsyncDatabase
 from tallystick_gateway.store.changes import changes_since
 

@@ -11,7 +11,7 @@ from tallystick.texts.escaping import for_terminal
 from tallystick_gateway.customers.discounts import routes_on_sale
 from tallystick_gateway.customers.enrolment import payer_warning
 from tallystick_gateway.customers.rules import has_named_its_member
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import terms
 from tallystick_gateway.store.api_keys import MAIN, ApiKey, ApiKeys, Restrictions

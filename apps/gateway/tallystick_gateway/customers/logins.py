@@ -2,7 +2,7 @@
 
 from tallystick_gateway import limits
 from tallystick_gateway.customers.rules import normalize
-from tallystick_gateway.errors import ConfigurationError, NotFound
+from tallystick_gateway.problems.errors import ConfigurationError, NotFound
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.api_keys import MAIN, ApiKeys

@@ -39,7 +39,7 @@ from tallystick_gateway.customers.budgets import UTC, Budget, Limits, new_key
 from tallystick_gateway.customers.reconcile import open_reconciler
 from tallystick_gateway.customers.rules import NewMember, clean, clean_contact, split_name
 from tallystick_gateway.customers.teams import Teams
-from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.problems.errors import NameTaken, Rejected
 from tallystick_gateway.store import customers, key_changes, key_lookups, members
 from tallystick_gateway.store.api_keys import MAIN, ApiKey, Ends, Restrictions
 from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED, Customer

@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from tallystick_gateway import limits
 from tallystick_gateway.customers.rules import normalize
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store.api_keys import hash_of
 

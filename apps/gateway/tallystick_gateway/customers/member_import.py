@@ -19,7 +19,7 @@ from tallystick_gateway.customers.matching import is_person
 from tallystick_gateway.customers.rules import Actor, NewMember, clean, normalize
 from tallystick_gateway.customers.staff_table import REMARK, Column, StaffTable, read_table
 from tallystick_gateway.customers.teams import Teams
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store.api_keys import Restrictions
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.status import read_offers

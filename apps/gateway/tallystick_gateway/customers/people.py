@@ -16,7 +16,7 @@ from tallystick_gateway.customers import rules
 from tallystick_gateway.customers.matching import SUBJECT_PREFIX, Candidate, Person, first_match
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.customers.teams import Teams
-from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
+from tallystick_gateway.problems.errors import AlreadyTaken, NotFound, Rejected
 from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store import customers, key_changes, members, people
 from tallystick_gateway.store.api_keys import ApiKey, ApiKeys

@@ -49,7 +49,7 @@ from tallystick_gateway.customers.plan import (
     periods,
     plan,
 )
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store import customers, key_changes, key_rows, members, restore_checks
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database, WriteTransaction

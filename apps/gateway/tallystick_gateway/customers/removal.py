@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from tallystick_gateway.customers import enrolment, rules
 from tallystick_gateway.customers.rules import Actor
-from tallystick_gateway.errors import NotFound
+from tallystick_gateway.problems.errors import NotFound
 from tallystick_gateway.store import key_changes
 from tallystick_gateway.store.api_keys import ApiKey, ApiKeys
 

@@ -22,7 +22,7 @@ from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.lease import lease
 from tallystick_gateway.customers.ledger_reads import read_account, read_restores
 from tallystick_gateway.customers.managed import Customers
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store import key_changes, lost_accounts
 from tallystick_gateway.store.customers import CLOSED, Customer
 from tallystick_gateway.store.wanted import LATEST

@@ -24,7 +24,7 @@ from tallystick_gateway.customers.ledger_reads import read_account, read_restore
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.customers.plan import Restores
 from tallystick_gateway.customers.reopening import with_account
-from tallystick_gateway.errors import ConfigurationError, DebitPending, Rejected
+from tallystick_gateway.problems.errors import ConfigurationError, DebitPending, Rejected
 from tallystick_gateway.store import customers, members, restore_checks
 from tallystick_gateway.store.customers import CLOSING, Customer
 from tallystick_gateway.store.providers import ProviderStore

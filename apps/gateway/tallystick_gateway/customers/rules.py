@@ -17,7 +17,7 @@ from tallystick.texts.address_book import require_name
 from tallystick_gateway import limits
 from tallystick_gateway.customers.acting import require_no_budget
 from tallystick_gateway.customers.budgets import Budget
-from tallystick_gateway.errors import AlreadyTaken, Rejected
+from tallystick_gateway.problems.errors import AlreadyTaken, Rejected
 from tallystick_gateway.store import terms
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.key_rows import ApiKey, LoadedKey, StoredKey

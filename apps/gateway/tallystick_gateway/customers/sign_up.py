@@ -17,7 +17,13 @@ from tallystick_gateway.customers.managed import (
     Customers,
 )
 from tallystick_gateway.customers.rules import clean_contact, split_name
-from tallystick_gateway.errors import AlreadyTaken, CodeExpired, CodeUsed, NotFound, Rejected
+from tallystick_gateway.problems.errors import (
+    AlreadyTaken,
+    CodeExpired,
+    CodeUsed,
+    NotFound,
+    Rejected,
+)
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import customers, sign_ups
 from tallystick_gateway.store.admission import count_call

@@ -13,7 +13,7 @@ from typing import Final
 from tallystick.texts.csv_tables import split_rows
 from tallystick.texts.text_files import find_header
 from tallystick_gateway import limits
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_ledger.errors import SavedTextError
 
 # The headings of each field, in lower case and without spaces or punctuation. If several columns

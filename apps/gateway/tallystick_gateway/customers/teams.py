@@ -39,8 +39,8 @@ from tallystick_gateway.customers.lease import lease
 from tallystick_gateway.customers.plan import Request
 from tallystick_gateway.customers.reconcile import Outcome, Reconciler, open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import NameTaken, NotFound, Rejected
 from tallystick_gateway.hub.providers import scope_of
+from tallystick_gateway.problems.errors import NameTaken, NotFound, Rejected
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import (
     audit_log,

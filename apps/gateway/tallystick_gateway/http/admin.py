@@ -10,24 +10,11 @@ from pydantic import StrictBool, StrictInt
 from tallystick import AsyncClient, InvalidArgument, RecordRefused, Refused, TallystickError
 from tallystick.errors import OutcomeUnknown
 from tallystick.texts.settings_files import Section, validate_settings
-from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.logins import staff_login
-from tallystick_gateway.errors import (
-    ApiError,
-    ConfigurationError,
-    CreditCancelled,
-    CreditConflict,
-    CreditFailed,
-    CreditHeld,
-    CreditPending,
-    DatabaseUnavailable,
-    NameTaken,
-    NotFound,
-)
 from tallystick_gateway.http import admin_customers, admin_people
 from tallystick_gateway.http.admin_auth import AdminAuthenticator
 from tallystick_gateway.http.admin_routes import (
@@ -40,6 +27,19 @@ from tallystick_gateway.http.admin_routes import (
     Reply,
 )
 from tallystick_gateway.hub.acceptance import pause_provider
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import (
+    ApiError,
+    ConfigurationError,
+    CreditCancelled,
+    CreditConflict,
+    CreditFailed,
+    CreditHeld,
+    CreditPending,
+    DatabaseUnavailable,
+    NameTaken,
+    NotFound,
+)
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store import audit_log

@@ -8,8 +8,8 @@ from typing import Final
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.errors import ApiError
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.store.admin_tokens import (
     ENVIRONMENT_TOKEN,
     AdminScope,

@@ -16,7 +16,6 @@ from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.member_import import import_staff
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.customers.teams import describe_key
-from tallystick_gateway.errors import Rejected, invalid_request
 from tallystick_gateway.http.admin_routes import (
     PAGED,
     AdminCall,
@@ -25,6 +24,7 @@ from tallystick_gateway.http.admin_routes import (
     PageOf,
     Reply,
 )
+from tallystick_gateway.problems.errors import Rejected, invalid_request
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.admin_tokens import AdminScope

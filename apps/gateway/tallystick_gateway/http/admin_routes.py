@@ -14,8 +14,8 @@ from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.managed import Customers
-from tallystick_gateway.errors import ApiError, NotFound, invalid_request
 from tallystick_gateway.hub.providers import Providers
+from tallystick_gateway.problems.errors import ApiError, NotFound, invalid_request
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.admin_tokens import AdminScope
 from tallystick_gateway.store.customers import account_of

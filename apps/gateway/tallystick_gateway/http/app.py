@@ -8,12 +8,15 @@ from starlette.middleware.cors import CORSMiddleware
 from starlette.types import Receive, Scope, Send
 
 from tallystick import X402Offer
-from tallystick_gateway import refusals
 from tallystick_gateway.apis import CHAT, MESSAGES
 from tallystick_gateway.apis.json_codec import dumps
 from tallystick_gateway.asgi.exchange import Disconnected, Exchange
 from tallystick_gateway.asgi.responder import Responder
-from tallystick_gateway.errors import (
+from tallystick_gateway.http.console_proxy import is_for_console
+from tallystick_gateway.http.routes import Dispatcher, HttpRoute
+from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import (
     ApiError,
     DatabaseUnavailable,
     PaymentRequired,
@@ -21,9 +24,6 @@ from tallystick_gateway.errors import (
     log_bug,
     log_failure,
 )
-from tallystick_gateway.http.console_proxy import is_for_console
-from tallystick_gateway.http.routes import Dispatcher, HttpRoute
-from tallystick_gateway.metrics import Metrics
 
 _EXPOSED_HEADERS: Final = (
     *(f"x-tallystick-{name}" for name in ("hold", "cost", "receipt", "dropped", "provider")),

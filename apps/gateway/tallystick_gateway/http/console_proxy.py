@@ -16,8 +16,8 @@ from yarl import URL
 
 from tallystick_gateway import limits
 from tallystick_gateway.asgi.exchange import Disconnected, Exchange
-from tallystick_gateway.errors import ApiError
 from tallystick_gateway.isolation.fairness import CallSlots
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.logins import CONSOLE_PATH
 

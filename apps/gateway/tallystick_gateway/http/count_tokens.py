@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import closing
 
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.apis import MESSAGES
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.json_codec import Json, dumps
@@ -11,9 +11,10 @@ from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.calls.pipeline import Pipeline
 from tallystick_gateway.calls.route import Router
-from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.isolation.budgets import WorkerBudgets
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import UpstreamError
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Upstreams
 from tallystick_gateway.upstreams.estimates import count_tokens_body

@@ -19,7 +19,7 @@ from tallystick import (
     TallystickError,
 )
 from tallystick.texts.proof_files import encode_decisions
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.asgi.exchange import Exchange
@@ -29,9 +29,10 @@ from tallystick_gateway.billing.payer import Payer, read_claims, read_limits, re
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.customers.call_history import Call, CallHistory, history_views
 from tallystick_gateway.customers.payment_list import Payment, payments_of
-from tallystick_gateway.errors import ApiError, DatabaseUnavailable, invalid_request
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, DatabaseUnavailable, invalid_request
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.members import MAIN
 from tallystick_ledger.ids import NS_PER_S

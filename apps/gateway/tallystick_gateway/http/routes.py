@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.pipeline import Pipeline
-from tallystick_gateway.errors import ApiError
 from tallystick_gateway.http import openapi
 from tallystick_gateway.http.admin import ROUTES, AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy
@@ -17,6 +16,7 @@ from tallystick_gateway.http.customer import CustomerApi
 from tallystick_gateway.http.models import ModelsApi
 from tallystick_gateway.http.status import StatusApi
 from tallystick_gateway.http.stripe_events import StripeEvents
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.store.logins import CONSOLE_PATH
 
 _ANY: Final = ()

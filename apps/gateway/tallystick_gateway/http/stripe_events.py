@@ -5,8 +5,8 @@ from collections.abc import Callable
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import dumps
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.errors import ApiError, ConfigurationError
 from tallystick_gateway.http.console_proxy import BODY_TIMEOUT_S
+from tallystick_gateway.problems.errors import ApiError, ConfigurationError
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.top_up import TopUps

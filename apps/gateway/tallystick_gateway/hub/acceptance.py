@@ -11,8 +11,8 @@ from tallystick import AsyncClient, InvalidArgument, PrincipalId, UnitId
 from tallystick.texts.address_book import AddressBook
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.terms import Terms, read_offer
+from tallystick_gateway.problems.errors import NotFound
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.async_database import AsyncDatabase

@@ -44,7 +44,7 @@ from tallystick_gateway.billing.pricing import (
     marker_of,
     split_by_model,
 )
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.provider_records import read_cards, save_cards
 from tallystick_ledger.ids import NS_PER_S

@@ -26,13 +26,13 @@ from tallystick.statements.commission import Position, Totals, advance
 from tallystick_gateway import background, limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import ProviderState
-from tallystick_gateway.errors import DatabaseUnavailable, NotFound, log_bug
 from tallystick_gateway.hub.card_sync import CardSync
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.metrics import Metrics
-from tallystick_gateway.problems import translatable
+from tallystick_gateway.problems.errors import DatabaseUnavailable, NotFound, log_bug
+from tallystick_gateway.problems.seller_problems import translatable
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.provider_records import read_commission, save_commission

@@ -16,9 +16,9 @@ from tallystick.texts.address_book import load_book
 from tallystick.texts.amounts import format_amount
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.hub.acceptance import OfferReview, require_party, review
 from tallystick_gateway.hub.terms import Terms, read_offer
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Settings, commission_rate
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.providers import JoinedProvider, ProviderFile, ProviderStore

@@ -7,7 +7,7 @@ from typing import Self
 from tallystick import AccountId, AsyncClient, InvalidArgument, UnitId, read_key_file
 from tallystick_gateway.billing.payer import Payee, ProviderState
 from tallystick_gateway.billing.pricing import QuoteSigner, RateCards
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.providers import JoinedProvider
 

@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from typing import Any, Final, TypeVar, cast
 from weakref import WeakValueDictionary
 
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.isolation.memory import MemoryBudget
+from tallystick_gateway.problems import refusals
 
 _MINUTE_S: Final = 60.0
 _LAG_SAMPLES: Final = 3

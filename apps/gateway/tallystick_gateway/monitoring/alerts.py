@@ -24,9 +24,9 @@ from tallystick_gateway import background, limits
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.monitoring.webhook import WebhookSender
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings.webhook import Webhook
 from tallystick_gateway.store import audit_log, budget_scan
 from tallystick_gateway.store.async_database import AsyncDatabase

@@ -13,7 +13,7 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.spendable import read_allowance
 from tallystick_gateway.customers.expired_holds import ExpiredHolds
 from tallystick_gateway.hub.registry import ProviderRegistry
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.async_database import AsyncDatabase
 

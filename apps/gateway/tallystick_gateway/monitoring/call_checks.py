@@ -7,7 +7,7 @@ from tallystick import AsyncClient
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.monitoring.findings import Findings
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 
 _OF_OFFERS: Final = (ProblemKind.INFLATED_COUNTS, ProblemKind.UNCHECKED_OUTPUT)

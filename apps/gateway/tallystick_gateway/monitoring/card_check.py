@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from tallystick import InvalidArgument, Unpriced
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import limits
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_ledger.ids import NS_PER_S
 

@@ -9,7 +9,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.claims import Claims, Step
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.async_database import AsyncDatabase

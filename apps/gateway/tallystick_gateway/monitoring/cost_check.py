@@ -10,7 +10,7 @@ from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.facts.costs import Rates, Shortfall
 from tallystick_gateway.facts.lookup import FactLookup
 from tallystick_gateway.facts.model import ModelFacts
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.upstreams.server_check import read_lists
 

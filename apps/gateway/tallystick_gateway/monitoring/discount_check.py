@@ -8,7 +8,7 @@ from typing import Final
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.customers.discounts import grant_ratio
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import parent_keys

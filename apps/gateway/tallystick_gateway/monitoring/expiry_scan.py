@@ -27,10 +27,10 @@ from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.grants import is_trial
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.calls.mandates import MandateRenewals
-from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.hub.commission import fee_mandates
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.settings import Settings, TopUp
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import parent_names

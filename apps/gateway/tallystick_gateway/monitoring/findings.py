@@ -8,8 +8,8 @@ from contextlib import suppress
 from functools import partial
 
 from tallystick_gateway import limits
-from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.errors import DatabaseUnavailable
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Upstream
 from tallystick_gateway.store import status
 from tallystick_gateway.store.async_database import AsyncDatabase

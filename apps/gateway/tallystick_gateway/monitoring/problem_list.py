@@ -5,7 +5,7 @@ from typing import Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.customers import custody
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.store import audit_log, status
 from tallystick_gateway.store.database import Database
 from tallystick_ledger.time_zones import DAY_NS

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick_gateway import limits
-from tallystick_gateway.errors import ApiError, UpstreamError, drop_frames, log_bug
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring.findings import Findings
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.errors import ApiError, UpstreamError, drop_frames, log_bug
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
+from tallystick_gateway.problems.server_faults import SILENT_FAULTS, ServerFault
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.diagnosis import CallForm, Cap, Diagnosis, Finding
 from tallystick_gateway.routing.health import UpstreamHealth
@@ -24,7 +25,6 @@ from tallystick_gateway.routing.server_state import (
     Shared,
     Tick,
 )
-from tallystick_gateway.server_faults import SILENT_FAULTS, ServerFault
 from tallystick_gateway.upstreams import discovery
 from tallystick_gateway.upstreams.client import Attempt, Upstreams
 

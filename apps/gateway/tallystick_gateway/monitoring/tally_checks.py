@@ -8,9 +8,9 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.facts.lookup import FactLookup
 from tallystick_gateway.monitoring.findings import Findings
-from tallystick_gateway.problems import Problem, ProblemKind, translatable
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind, translatable
+from tallystick_gateway.problems.server_faults import ServerFault
 from tallystick_gateway.routing.catalog import Catalog, Upstream
-from tallystick_gateway.server_faults import ServerFault
 from tallystick_gateway.upstreams.server_check import read_lists
 
 _NO_CONNECTION: Final = translatable("the connection fails")

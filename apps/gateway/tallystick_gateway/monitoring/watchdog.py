@@ -39,7 +39,7 @@ from tallystick_gateway.monitoring.cost_check import CostCheck
 from tallystick_gateway.monitoring.discount_check import discount_problems
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
 from tallystick_gateway.monitoring.problem_list import announce, clock_jump
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.store import audit_log, outbox, status, uncharged_calls
 from tallystick_gateway.store.async_database import AsyncDatabase

@@ -14,7 +14,7 @@ import aiohttp
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import background, limits
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.settings.webhook import Webhook, read_secret
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase

@@ -11,8 +11,8 @@ from enum import Enum, auto
 from typing import NamedTuple, Self
 
 from tallystick_gateway import limits
+from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.routing.tally import Failure
-from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 
 class Evidence(Enum):

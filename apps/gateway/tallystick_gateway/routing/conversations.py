@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 
 from tallystick_gateway import limits
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store import conversations
 from tallystick_gateway.store.async_database import AsyncDatabase
 

@@ -9,7 +9,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from tallystick_gateway import limits
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.problems.server_faults import ServerFault
 
 _OF_ALL_FORMS: Final = {
     ServerFault.UNREACHABLE,

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tallystick_gateway import limits
+from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.routing.server_state import (
     Event,
     Failed,
@@ -15,7 +16,6 @@ from tallystick_gateway.routing.server_state import (
     is_demoted,
 )
 from tallystick_gateway.routing.tally import Failure, Tally
-from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 _SMOOTHING: Final = 0.2
 

@@ -19,13 +19,14 @@ from itertools import takewhile
 from typing import Final
 
 from tallystick import PrincipalId, X402Payment
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.apis.base import Api, Request, generated_text
 from tallystick_gateway.apis.json_codec import Json, objects_in
 from tallystick_gateway.billing.payer import ANONYMOUS, Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.errors import ApiError, drop_frames
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError, drop_frames
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.count_ratio import BY_X402
 from tallystick_gateway.routing.preferences import FIELD, read_preferences

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from tallystick import InvalidArgument, TallystickError
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.pricing import QuoteSigner, RoutePrices
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.terms import parse_prices
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import Route, Settings
 from tallystick_gateway.upstreams.networks import FOR_CONSOLE
 from tallystick_gateway.upstreams.tokenizer import Tokenizer

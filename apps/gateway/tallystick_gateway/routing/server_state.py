@@ -19,10 +19,10 @@ from enum import Enum, auto
 from typing import Final, NamedTuple, TypeAlias
 
 from tallystick_gateway import limits
+from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.routing.backoff import Backoff, Cause, Evidence
 from tallystick_gateway.routing.diagnosis import CallForm, Cap, Diagnosis, Finding, Step, all_forms
 from tallystick_gateway.routing.tally import Failure, Tally
-from tallystick_gateway.server_faults import ServerFault, VendorLimit
 
 # A server with one of these faults may be able to serve other customers.
 PARTIAL_FAULTS: Final = {ServerFault.STALL, ServerFault.CAP}

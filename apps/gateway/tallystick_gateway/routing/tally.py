@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.vendor_cost import VendorCost
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.problems.server_faults import ServerFault
 from tallystick_gateway.settings import Route
 
 # An invalid request, a missing API or a slow model has these results on a healthy server too.

@@ -6,7 +6,7 @@ from tallystick import AccessDenied, AsyncClient, HoldId
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import other_journals
 

@@ -14,8 +14,8 @@ from typing import Final
 
 from tallystick import TallystickError
 from tallystick_gateway.customers.key_cache import KeyCache
-from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.hub.acceptance import warn_of_hidden_reasoning
+from tallystick_gateway.problems.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Route, Settings

@@ -16,7 +16,7 @@ from tallystick.profile import FILE_NAME as PROFILE_FILE
 from tallystick.profile import find_profile, load_profile, members_path, write_profile
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick.texts.text_files import atomic_replace
-from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
 from tallystick_gateway.store import replica_files
 from tallystick_gateway.store.database import URL_VARIABLE, Database

@@ -30,12 +30,12 @@ from tallystick.environment import MACHINE, Environment
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
-from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http.admin_routes import PREFIX
 from tallystick_gateway.http.app import GatewayApp
 from tallystick_gateway.http.console_proxy import ConsoleProxy
 from tallystick_gateway.http.routes import split_admin
 from tallystick_gateway.isolation.fairness import CallSlots
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.runtime.supervisor import (
     ADMIN_ADVICE,

@@ -32,7 +32,7 @@ from tallystick import TallystickError
 from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import Settings, require_stripe_secret
 from tallystick_gateway.store.directory import lock_directory
 

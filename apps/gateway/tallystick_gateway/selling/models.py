@@ -13,8 +13,8 @@ from tallystick.reading.price_comparison import WITHDRAWN
 from tallystick.statements.commission import FEE_MODEL
 from tallystick.texts.name_validation import composed, require_distinct, require_name_size
 from tallystick_gateway import limits
-from tallystick_gateway.errors import Conflict, Rejected
 from tallystick_gateway.facts.costs import rate_of, read_rates
+from tallystick_gateway.problems.errors import Conflict, Rejected
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.settings_file import editing, saved_settings, valid_route
 from tallystick_gateway.settings import FREE, Settings

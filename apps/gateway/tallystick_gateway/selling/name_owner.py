@@ -28,7 +28,7 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick_gateway.billing.names import LedgerName
 from tallystick_gateway.customers.custody import find_owner
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import name_owner
 from tallystick_gateway.store.database import Database

@@ -11,7 +11,7 @@ from tomlkit.exceptions import TOMLKitError
 from tomlkit.items import InlineTable
 
 from tallystick.texts.text_files import locked, read_text, write_text
-from tallystick_gateway.errors import ConfigurationError, Conflict, Rejected
+from tallystick_gateway.problems.errors import ConfigurationError, Conflict, Rejected
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 from tallystick_gateway.store.database import Database, WriteTransaction
 from tallystick_gateway.store.directory import is_replica

@@ -16,8 +16,8 @@ from pydantic import (
 from tallystick import NameKind
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.limits import MAX_STOP_AFTER_S
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings.console import Console
 from tallystick_gateway.settings.price_bands import prices_above
 from tallystick_gateway.settings.routes import Route

@@ -10,7 +10,7 @@ from pydantic import (
 )
 
 from tallystick.texts.settings_files import Section
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings.validators import Price
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 from pydantic import AnyHttpUrl, Field
 
 from tallystick.texts.settings_files import Section
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 
 SECRET_VARIABLE: Final = "TALLYSTICK_GATEWAY_WEBHOOK_SECRET"  # noqa: S105 - its name
 _MIN_SECRET_BYTES: Final = 24  # as Standard Webhooks requires

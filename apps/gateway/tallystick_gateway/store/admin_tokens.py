@@ -8,7 +8,7 @@ from typing import Any, Final
 from tallystick import InvalidArgument
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import require_name
-from tallystick_gateway.errors import NameTaken, NotFound
+from tallystick_gateway.problems.errors import NameTaken, NotFound
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import FINGERPRINT_DIGITS, hash_of
 from tallystick_gateway.store.database import Database, Row

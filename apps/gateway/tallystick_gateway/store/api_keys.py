@@ -25,7 +25,7 @@ from tallystick.texts.address_book import require_name
 from tallystick.texts.text_files import locked, read_text
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store import (
     customers,

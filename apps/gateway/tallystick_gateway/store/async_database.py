@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from tallystick_gateway import limits
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store.database import Database
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

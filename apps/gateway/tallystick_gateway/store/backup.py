@@ -9,7 +9,7 @@ from typing import Final
 from sqlalchemy import Connection, select
 
 from tallystick.texts.text_files import sync_directory
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store import encryption, migrations, schema
 from tallystick_gateway.store.engine import SQLITE_FILE, DatabaseEngine
 

@@ -13,7 +13,7 @@ from sqlalchemy import and_, func, select
 
 from tallystick import InvalidArgument
 from tallystick.environment import MACHINE
-from tallystick_gateway.errors import CodeExpired, CodeNotFound, NameTaken, NotFound
+from tallystick_gateway.problems.errors import CodeExpired, CodeNotFound, NameTaken, NotFound
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row

@@ -8,7 +8,7 @@ from typing import Any, Final, Self
 from sqlalchemy import ColumnElement, or_, select
 
 from tallystick import AccountId, InvalidArgument
-from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
+from tallystick_gateway.problems.errors import AlreadyTaken, NotFound, Rejected
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS

@@ -24,7 +24,7 @@ from sqlalchemy import (
 )
 
 from tallystick.environment import MACHINE
-from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.store import encryption, migrations, schema
 from tallystick_gateway.store.encryption import Cipher
 from tallystick_gateway.store.engine import SQLITE_FILE as SQLITE_FILE  # noqa: PLC0414

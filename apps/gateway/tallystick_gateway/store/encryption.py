@@ -21,7 +21,7 @@ from sqlalchemy import Column, DefaultClause, Integer, Table
 
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 
 SECRET_VARIABLE: Final = "TALLYSTICK_GATEWAY_SECRET"  # noqa: S105 - its name
 OLD_SECRET_VARIABLE: Final = "TALLYSTICK_GATEWAY_OLD_SECRET"  # noqa: S105 - its name

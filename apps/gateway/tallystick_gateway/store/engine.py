@@ -30,7 +30,7 @@ from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import locked, read_text, read_toml
 from tallystick_gateway import limits
-from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store import encryption, shared_clock
 from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import require_name
-from tallystick_gateway.errors import ConfigurationError, NameTaken
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken
 from tallystick_gateway.store import audit_log, customers, key_rows, members, terms
 from tallystick_gateway.store.changes import reload_keys
 from tallystick_gateway.store.customers import CLOSED, CLOSING, Customer

@@ -9,7 +9,7 @@ from typing import Final
 from sqlalchemy import Connection, select, text
 
 from tallystick_gateway import limits
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store.directory import is_in_use, replica_id
 from tallystick_gateway.store.engine import DatabaseEngine
 from tallystick_gateway.store.schema import STATE, WORKERS

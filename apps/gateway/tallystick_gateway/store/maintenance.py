@@ -9,7 +9,7 @@ from typing import Final
 
 from sqlalchemy import func, select
 
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store import audit_log, encryption
 from tallystick_gateway.store.backup import copy_rows, write_backup
 from tallystick_gateway.store.database import Database

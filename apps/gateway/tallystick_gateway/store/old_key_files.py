@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar
 
 from tallystick import PrincipalId, Signer, read_key_file
 from tallystick.texts.text_files import read_json, write_text
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 
 _DIRECTORY: Final = "spend-keys"
 _T = TypeVar("_T")

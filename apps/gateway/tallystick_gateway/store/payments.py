@@ -14,8 +14,8 @@ from sqlalchemy import ColumnElement, select
 
 from tallystick import AccountId, InvalidArgument
 from tallystick.building.references import reference_number
-from tallystick_gateway.errors import NotFound
-from tallystick_gateway.problems import translatable
+from tallystick_gateway.problems.errors import NotFound
+from tallystick_gateway.problems.seller_problems import translatable
 from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import CREDITS

@@ -18,7 +18,7 @@ from tallystick.texts.escaping import for_terminal
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick.texts.text_files import read_json
 from tallystick_gateway import limits
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Name, Route
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database, Row

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
-from tallystick_gateway.errors import NotFound, Rejected
+from tallystick_gateway.problems.errors import NotFound, Rejected
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row

@@ -14,7 +14,7 @@ from typing import Any, Final, Self
 from sqlalchemy import ColumnElement, Row, Table, select
 
 from tallystick_gateway import limits
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.settings import Route
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import replica_id

@@ -20,7 +20,7 @@ from typing import Final
 from sqlalchemy import Connection, select
 
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store import encryption, migrations, schema
 from tallystick_gateway.store.backup import write_backup

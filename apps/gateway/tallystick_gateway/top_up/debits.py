@@ -33,7 +33,7 @@ from tallystick import (
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.profile import load_signer
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.errors import CreditPending, DebitPending, NotFound, Rejected
+from tallystick_gateway.problems.errors import CreditPending, DebitPending, NotFound, Rejected
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import audit_log, customers, debits, members
 from tallystick_gateway.store.database import Database

@@ -11,7 +11,7 @@ from tallystick.profile import find_profile, load_signer
 from tallystick.texts.address_book import load_book
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import read_limits
-from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.codes import CODE_SOURCE
 from tallystick_gateway.store.database import Database

@@ -42,7 +42,7 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
 from tallystick_gateway.apis.json_codec import Json
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     CodeExpired,
     CodeUsed,
     ConfigurationError,
@@ -54,7 +54,7 @@ from tallystick_gateway.errors import (
     FloatExhausted,
     NotFound,
 )
-from tallystick_gateway.problems import translatable
+from tallystick_gateway.problems.seller_problems import translatable
 from tallystick_gateway.settings import PaymentLink, Settings
 from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, RedemptionCodes, new_batch_id
 from tallystick_gateway.store.database import Database

@@ -13,13 +13,13 @@ import stripe
 from pydantic import BaseModel, Field, StrictBool, StrictInt, ValidationError
 
 from tallystick import AccountId, InvalidArgument
-from tallystick_gateway.errors import (
+from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.problems.errors import (
     CreditConflict,
     CreditFailed,
     CreditPending,
     DatabaseUnavailable,
 )
-from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.settings import Settings, Stripe
 from tallystick_gateway.top_up import TopUps
 from tallystick_gateway.top_up.refunds import STRIPE_SOURCE

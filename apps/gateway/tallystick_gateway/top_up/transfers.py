@@ -18,7 +18,7 @@ from tallystick import (
     TallystickError,
 )
 from tallystick.texts.timestamps import format_instant
-from tallystick_gateway.errors import CreditPending
+from tallystick_gateway.problems.errors import CreditPending
 
 TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
 MAX_ATTEMPTS: Final = 8  # one is repeated only if the row or the balance has changed meanwhile

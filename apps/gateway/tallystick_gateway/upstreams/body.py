@@ -12,9 +12,9 @@ import aiohttp
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, compression_of, parse_response
 from tallystick_gateway.apis.sse import EventParser
-from tallystick_gateway.errors import MemoryBusy, UpstreamError
 from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.isolation.memory import Allocation, size_of, size_when_parsed
+from tallystick_gateway.problems.errors import MemoryBusy, UpstreamError
 
 _BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, or keep-alives
 

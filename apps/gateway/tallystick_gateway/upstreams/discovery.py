@@ -14,8 +14,8 @@ from tallystick_gateway.apis import APIS
 from tallystick_gateway.apis.base import Request, generated_text
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.apis.upstream_errors import interrupted_response
-from tallystick_gateway.errors import ApiError, UpstreamError, malformed_response
 from tallystick_gateway.facts.model import ModelFacts, ModelKind
+from tallystick_gateway.problems.errors import ApiError, UpstreamError, malformed_response
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstreams
 from tallystick_gateway.upstreams.estimates import new_tracker

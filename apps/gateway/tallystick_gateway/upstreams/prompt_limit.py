@@ -11,7 +11,7 @@ from typing import Final
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 
 # Four Latin letters, two of another alphabet, an indentation, or any other character.
 _TOKEN: Final = re.compile(r" ?(?:[A-Za-z][a-z]{0,3}|[\u0080-\u07ff]{1,2}|[^\s0-9])| {1,8}|(?s:.)")

@@ -13,7 +13,7 @@ from typing import Any, Final, Self, TypeAlias
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.upstreams.chat_template import ChatTemplate
 
 _FILE: Final = "tokenizer.json"

@@ -19,7 +19,7 @@ from tests.cluster.shop_guide import invoke, model_server
 from tallystick import read_key_file
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.codes import CODE_SOURCE
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import MISSING_ACCOUNT, Payments

@@ -12,7 +12,7 @@ from tests.apps.console.conftest import eventually
 from tallystick_gateway import limits, revocations
 from tallystick_gateway.customers import sign_up as service
 from tallystick_gateway.customers.managed import CustomerDetails
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     AlreadyTaken,
     CodeExpired,
     CodeUsed,

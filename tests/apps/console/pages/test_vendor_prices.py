@@ -12,7 +12,7 @@ from tests.apps.gateway.monitoring.cures import cured
 from tallystick.texts.text_files import write_text
 from tallystick_gateway import Settings
 from tallystick_gateway.monitoring import expiry_scan
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.selling.models import version_of
 
 pytestmark = pytest.mark.extended

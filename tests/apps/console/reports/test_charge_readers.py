@@ -23,7 +23,7 @@ from tallystick_console.reports import call_details
 from tallystick_console.reports.projection_sync import FILE_NAME, BalanceCheck, ProjectionSync
 from tallystick_gateway import limits
 from tallystick_gateway.customers.call_history import CallHistory, history_views
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 
 pytestmark = pytest.mark.extended
 

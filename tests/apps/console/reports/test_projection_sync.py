@@ -19,7 +19,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.auditor.reports import AuditSync
 from tallystick_console.reports.projection_sync import FILE_NAME
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_node.admin.key_backup import back_up_keys
 
 pytestmark = pytest.mark.extended

@@ -11,7 +11,7 @@ import tallystick_gateway
 from tallystick.renewals.expiries import STATES
 from tallystick_cluster import shop
 from tallystick_console.web import text
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from tallystick_gateway import Route
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.apis.base import ChargeReport
 from tallystick_gateway.apis.bounded_usage import tools_of
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.upstreams.estimates import new_tracker
 
 LONG = "x" * 5_000

@@ -7,7 +7,7 @@ import pytest
 from tallystick_gateway import Route, limits
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.apis.json_codec import JsonLimits, parse_request
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 
 CHAT, RESPONSES, MESSAGES = "chat/completions", "responses", "messages"
 HELLO = [{"role": "user", "content": "Hello!"}]

@@ -19,7 +19,7 @@ from typing_extensions import get_type_hints, is_typeddict
 
 from tallystick_gateway import Route
 from tallystick_gateway.apis import APIS
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 
 pytestmark = pytest.mark.thorough
 

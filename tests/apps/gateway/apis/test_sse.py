@@ -6,7 +6,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.chunk_assembly import ChunkAssembler
 from tallystick_gateway.apis.json_codec import RawJson, dumps, parse_response
 from tallystick_gateway.apis.sse import EventParser
-from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.problems.errors import UpstreamError
 
 STREAM = b'data: {"a":\ndata: 1}\n\n: comment\n\nid: 1\nevent: x\ndata:2\n\n\ndata:\n\ndata: cut\n'
 

@@ -11,10 +11,11 @@ from tests.apps.gateway.conftest import HELLO, INPUT, OUTPUT, PRICES
 from tests.apps.gateway.waiting import until
 
 from tallystick import LimitOf, Meter, Scope, Signer, SigningKey
-from tallystick_gateway import Gateway, Payer, Route, limits, refusals
+from tallystick_gateway import Gateway, Payer, Route, limits
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.problems import refusals
 
 SECRET = "upstream-0123456789abcdef"
 AT_END = {"running_usage": False}

@@ -10,8 +10,8 @@ from tallystick import Meter, NameKind
 from tallystick_gateway import Gateway, Route
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.errors import ApiError
-from tallystick_gateway.server_faults import ServerFault
+from tallystick_gateway.problems.errors import ApiError
+from tallystick_gateway.problems.server_faults import ServerFault
 from tallystick_gateway.upstreams.estimates import new_tracker
 
 ROUTE = Route(upstream="http://127.0.0.1:1/v1", max_output=9)

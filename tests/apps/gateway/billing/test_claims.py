@@ -24,14 +24,15 @@ from tallystick import (
     Signer,
     SigningKey,
 )
-from tallystick_gateway import limits, refusals
+from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import OpenHold
 from tallystick_gateway.billing.late_captures import LateCapture, grants_share
 from tallystick_gateway.billing.payer import ProviderState, read_claims
 from tallystick_gateway.customers.claims import Claims
-from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.hub.registry import Provider
 from tallystick_gateway.monitoring.claim_check import ClaimCheck
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store import customers, members
 from tallystick_gateway.store.customers import Customer
 from tallystick_ledger.spec.grant_shares import split

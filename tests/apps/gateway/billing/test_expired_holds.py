@@ -14,8 +14,8 @@ from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.billing.expired_holds import ExpiredHold, StillCounted
 from tallystick_gateway.billing.spendable import read_allowance
-from tallystick_gateway.errors import ApiError
 from tallystick_gateway.monitoring.budget_check import BudgetCheck
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.routing.plan import Caller
 
 CAUSE = "Holds that expired during an outage still count 1.74 TOKEN against your"

@@ -20,7 +20,7 @@ from tallystick import (
 )
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import OpenHold
-from tallystick_gateway.errors import FundsBusy, Throttled
+from tallystick_gateway.problems.errors import FundsBusy, Throttled
 from tallystick_proto.clock import PROCESS_CLOCK
 
 

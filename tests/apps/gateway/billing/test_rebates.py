@@ -16,16 +16,16 @@ from tallystick import (
     UnknownKey,
     parse_usage,
 )
-from tallystick_gateway import refusals
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.rebates import rebated_prompt
 from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.settle import settle
 from tallystick_gateway.customers.rate_limits import RebateLimit
-from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.metrics import Metrics
-from tallystick_gateway.server_faults import Outage
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import DatabaseUnavailable
+from tallystick_gateway.problems.server_faults import Outage
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 CACHED = PER_TOKEN | {"cache_read": 1}

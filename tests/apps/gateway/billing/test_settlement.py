@@ -15,7 +15,7 @@ from tallystick_gateway.billing.hold_journal import OpenHold, Rebate
 from tallystick_gateway.billing.past_captures import PastCaptures, read_late_amount
 from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.billing.pricing import RoutePrices
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.runtime.recovery import recover
 
 USED = used("input=10,output=5")  # which costs 60

@@ -5,7 +5,7 @@ import pytest
 from tallystick import Meter, Unpriced, UnpricedReason
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store import uncharged_calls
 
 pytestmark = pytest.mark.thorough

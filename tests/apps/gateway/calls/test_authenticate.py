@@ -27,7 +27,7 @@ from tallystick_gateway.calls.x402 import PAYMENT_HEADER
 from tallystick_gateway.customers import key_cache
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
-from tallystick_gateway.errors import ApiError, DatabaseUnavailable
+from tallystick_gateway.problems.errors import ApiError, DatabaseUnavailable
 from tallystick_gateway.store import admission, customers, key_changes
 from tallystick_gateway.store.providers import ProviderStore
 

@@ -10,7 +10,7 @@ from tests.apps.gateway.routing.routed_calls import (
 
 from tallystick_gateway import Gateway, Route
 from tallystick_gateway.apis import CHAT
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_ledger.records import Reserve
 
 FREE = {"input": "free", "output": "free"}

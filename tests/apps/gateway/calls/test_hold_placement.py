@@ -11,8 +11,8 @@ from tallystick import Code, StorageFull
 from tallystick_gateway.billing.hold import NoHold
 from tallystick_gateway.billing.payer import ANONYMOUS, ProviderState
 from tallystick_gateway.calls.route import Router
-from tallystick_gateway.errors import ApiError, PaymentRequired
 from tallystick_gateway.hub.terms import AcceptedPrices
+from tallystick_gateway.problems.errors import ApiError, PaymentRequired
 from tallystick_gateway.routing.plan import Caller
 
 FREE = {"input": "free", "output": "free"}

@@ -34,7 +34,7 @@ from tallystick_gateway.calls.mandates import (
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind
 from tallystick_gateway.monitoring.watchdog import MAX_LISTED, CheckResults
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.time_zones import DAY_NS

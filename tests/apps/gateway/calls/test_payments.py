@@ -8,7 +8,7 @@ from tests.apps.gateway.billing.worker import S, used
 from tallystick import Code, ConnectionFailed, InsufficientFunds, Overloaded
 from tallystick_gateway.billing.hold_journal import OpenHold
 from tallystick_gateway.billing.payer import ANONYMOUS
-from tallystick_gateway.errors import ApiError, PaymentRefused, Throttled
+from tallystick_gateway.problems.errors import ApiError, PaymentRefused, Throttled
 from tallystick_gateway.routing.plan import Caller
 
 

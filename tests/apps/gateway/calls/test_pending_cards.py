@@ -8,8 +8,8 @@ from tests.apps.gateway.conftest import PRICES
 
 from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.billing.pricing import RoutePrices
-from tallystick_gateway.errors import ApiError
 from tallystick_gateway.hub.terms import AcceptedPrices
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.routing.plan import Caller
 
 BANDED = PRICES | {"input_above_500": "3000"}

@@ -16,8 +16,8 @@ from tallystick_gateway.apis import CHAT
 from tallystick_gateway.billing.hold import Hold, NoHold
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.calls.paid_call import PaidCall
-from tallystick_gateway.errors import JournalFull
 from tallystick_gateway.isolation.memory import size_of
+from tallystick_gateway.problems.errors import JournalFull
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 HOLD = HoldId(bytes(16))

@@ -4,8 +4,9 @@ import pytest
 from tests.apps.gateway.billing.worker import used
 
 from tallystick import ClaimOpen, ConnectionFailed, LimitOf
-from tallystick_gateway import limits, refusals
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway import limits
+from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.routing.plan import Caller
 from tallystick_gateway.store import customers, members
 from tallystick_gateway.store.customers import Customer

@@ -17,7 +17,7 @@ from tallystick import Meter
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import CHAT
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 pytestmark = pytest.mark.thorough

@@ -18,7 +18,7 @@ from tallystick_gateway import Gateway, Restrictions
 from tallystick_gateway.apis import CHAT
 from tallystick_gateway.calls.named_member import named_member
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import ApiError, NotFound, Rejected
+from tallystick_gateway.problems.errors import ApiError, NotFound, Rejected
 
 pytestmark = pytest.mark.asyncio
 ANN, BEN = "ann@example.com", "本"

@@ -11,7 +11,7 @@ from tests.apps.gateway.prepared_database import copy_empty_database
 
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, NotFound
 
 _OWNER = PrincipalId(b"p" * 16)
 _PAYER = Payer(AccountId(b"a" * 16), _OWNER, Signer(SigningKey(b"s" * 32), _OWNER))

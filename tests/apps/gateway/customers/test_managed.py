@@ -16,7 +16,7 @@ from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.customers import budgets, custody
 from tallystick_gateway.customers.managed import Customers, takeover_code
 from tallystick_gateway.customers.rules import NewMember, split_name
-from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, Rejected
 from tallystick_gateway.store import custody_seed, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN

@@ -3,7 +3,7 @@
 import pytest
 
 from tallystick_gateway.customers.matching import Candidate, Person, first_match, merge_claims
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.settings.oidc import Oidc
 
 ANN = Candidate("ann@x.org", "Ann Lee")

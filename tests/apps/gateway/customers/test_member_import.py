@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from tallystick_gateway.customers.member_import import read_members
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 
 CENTS = SimpleNamespace(decimals=("USD", 2))
 

@@ -12,7 +12,7 @@ from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.matching import Person
 from tallystick_gateway.customers.people import Membership, _open_team, member_login, unlink
 from tallystick_gateway.customers.rules import NewMember
-from tallystick_gateway.errors import ApiError, Rejected
+from tallystick_gateway.problems.errors import ApiError, Rejected
 from tallystick_gateway.settings import Console
 from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store import migrations

@@ -13,7 +13,7 @@ from tallystick_gateway.customers import budgets, enrolment, key_warnings, recon
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.repair import Repairs
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import NotFound, Rejected
+from tallystick_gateway.problems.errors import NotFound, Rejected
 from tallystick_gateway.store import audit_log, key_rows, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.wanted import Change, Wanted

@@ -7,7 +7,7 @@ from tests.apps.gateway.customers.members import ANN
 from tallystick_gateway import Restrictions
 from tallystick_gateway.customers import key_warnings
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import AlreadyTaken, NameTaken
+from tallystick_gateway.problems.errors import AlreadyTaken, NameTaken
 from tallystick_gateway.store.members import MAIN
 
 pytestmark = pytest.mark.asyncio

@@ -20,7 +20,7 @@ from tallystick_gateway.customers.discounts import read_discount
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.customers.teams import Teams
-from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.problems.errors import NameTaken, Rejected
 from tallystick_gateway.store import customer_leases, customers, key_rows, members, sign_ups
 
 __all__ = ["keys"]  # a fixture

@@ -13,7 +13,7 @@ from tallystick import KeyFile, KeyStatus, Reserve, write_key_file
 from tallystick_gateway import Gateway, Restrictions, limits
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.customers.teams import describe_key
-from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.problems.errors import NameTaken, Rejected
 from tallystick_gateway.store import key_rows, members
 
 pytestmark = pytest.mark.asyncio

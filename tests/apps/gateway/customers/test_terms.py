@@ -22,8 +22,8 @@ from tallystick_gateway.cli.joining import _team_keys
 from tallystick_gateway.customers import enrolment
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound, Rejected
 from tallystick_gateway.monitoring.alerts import Alerts
+from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, NotFound, Rejected
 from tallystick_gateway.settings.webhook import Webhook
 from tallystick_gateway.store import audit_log, key_lookups
 from tallystick_gateway.store.api_keys import Ends

@@ -3,7 +3,7 @@
 import pytest
 
 from tallystick_gateway.apis import APIS
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.prompt_limit import require_within_limit
 

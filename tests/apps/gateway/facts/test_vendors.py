@@ -5,7 +5,7 @@ from tests.apps.gateway.billing_vendors import CLAUDE, CODEX, GPT, Anthropic, Op
 from tests.apps.gateway.fake_vendor import KEY, running_vendor
 
 from tallystick_gateway import Route
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.upstreams.discovery import sample
 from tallystick_gateway.upstreams.model_list import ServerStatus
 from tallystick_gateway.upstreams.server_check import read_status, warnings_of

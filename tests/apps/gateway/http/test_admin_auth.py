@@ -12,9 +12,9 @@ from tests.apps.gateway.store.sample_teams import (
 
 from tallystick import InvalidArgument
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.errors import NameTaken, NotFound
 from tallystick_gateway.http.admin_auth import AdminAuthenticator
 from tallystick_gateway.http.routes import HttpRoute, split_admin
+from tallystick_gateway.problems.errors import NameTaken, NotFound
 from tallystick_gateway.store.admin_tokens import AdminTokens
 
 __all__ = ["database", "keys"]  # fixtures

@@ -30,7 +30,7 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.joining import leave_hub
 from tallystick_gateway.monitoring import expiry_scan
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.providers import ProviderStore
 
 __all__ = ["home", "place"]  # fixtures

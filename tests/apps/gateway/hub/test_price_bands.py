@@ -18,7 +18,7 @@ from tallystick_gateway.billing.pricing import card_marker
 from tallystick_gateway.customers.discounts import read_discount
 from tallystick_gateway.hub.terms import Terms
 from tallystick_gateway.monitoring import expiry_scan
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.selling.models import is_large_change
 from tallystick_gateway.store.provider_records import save_cards
 from tallystick_gateway.store.providers import ProviderStore

@@ -14,10 +14,10 @@ from tests.apps.gateway.waiting import until
 from tests.campaign.operator_actions import run
 
 from tallystick_gateway import ApiKeys, Restrictions, limits
-from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.terms import AcceptedPrices, bands_of
 from tallystick_gateway.monitoring import expiry_scan, watchdog
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.errors import NotFound
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.upstreams.networks import network_of

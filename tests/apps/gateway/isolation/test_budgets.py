@@ -20,10 +20,10 @@ from tests.apps.gateway.waiting import until
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.apis.chunk_assembly import ChunkAssembler
 from tallystick_gateway.apis.request_allowlist import RequestBuilder
-from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.isolation import budgets as worker_budgets
 from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import Allocation, MemoryBudget, size_of, size_when_parsed
+from tallystick_gateway.problems.errors import UpstreamError
 
 MB = 1 << 20
 ARRAYS = {"choices": [], "x": [[]] * 50_000}

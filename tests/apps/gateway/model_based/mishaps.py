@@ -23,7 +23,7 @@ from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.repair import Repairs
 from tallystick_gateway.customers.rules import NewMember
-from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.problems.errors import NameTaken, Rejected
 from tallystick_gateway.store import audit_log, maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_ledger.spec import key_chains

@@ -14,7 +14,7 @@ from tallystick import AsyncClient, PublicKey, Scope
 from tallystick_gateway import limits, revocations
 from tallystick_gateway.customers import budgets, custody, enrolment, key_records, ledger_reads
 from tallystick_gateway.customers.rules import NewMember
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store import audit_log, customers, members
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.extended]

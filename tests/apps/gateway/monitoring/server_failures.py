@@ -11,7 +11,7 @@ from tests.apps.gateway.fake_model import FakeModel
 
 from tallystick_gateway import limits
 from tallystick_gateway.monitoring import expiry_scan, watchdog
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 
 CLOSES, HANGS = -1, -2  # in place of a status
 

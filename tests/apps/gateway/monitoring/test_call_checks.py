@@ -19,7 +19,7 @@ from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.monitoring import watchdog
 from tallystick_gateway.monitoring.problem_list import list_problems
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store import maintenance, status
 
 __all__ = ["folder", "hub", "quick_tests"]

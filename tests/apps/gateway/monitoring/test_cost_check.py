@@ -7,7 +7,7 @@ from tests.apps.gateway.monitoring.cures import cured
 
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.monitoring import expiry_scan, watchdog
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 
 
 @pytest.mark.thorough

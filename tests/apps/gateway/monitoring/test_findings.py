@@ -8,7 +8,7 @@ from tests.apps.gateway import postgresql
 
 from tallystick_gateway.monitoring import server_checks
 from tallystick_gateway.monitoring.findings import Findings
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store import status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database

@@ -14,7 +14,7 @@ from tests.earlier_clock import BEHIND_S, earlier_clock
 from tallystick import ArchiveUnavailable, Client, HistoryFilter, Kind, MandateRow, Outcome
 from tallystick.renewals.mandates import Terms, renew_mandate
 from tallystick_gateway import ApiKeys, Payer
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_ledger.time_zones import DAY_NS
 

@@ -20,7 +20,7 @@ from tallystick_gateway import ApiKeys, Route, limits
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.monitoring import watchdog
 from tallystick_gateway.monitoring.problem_list import list_problems
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.settings import Console
 from tallystick_gateway.settings.webhook import Webhook

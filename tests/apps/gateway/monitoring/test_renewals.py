@@ -42,7 +42,7 @@ from tallystick_gateway import ApiKeys, Payer, Restrictions
 from tallystick_gateway.hub import monitor
 from tallystick_gateway.monitoring import watchdog
 from tallystick_gateway.monitoring.problem_list import dismiss
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.runtime import components
 from tallystick_gateway.runtime.replicas import copy_profile
 from tallystick_gateway.settings import FILE_NAME, Console, as_toml

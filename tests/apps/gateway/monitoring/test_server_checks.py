@@ -21,7 +21,7 @@ from tests.apps.gateway.waiting import until
 
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.monitoring.findings import Findings
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.routing.tally import Tally
 from tallystick_gateway.store import status

@@ -11,7 +11,7 @@ from tallystick import ConfigurationError
 from tallystick.texts.text_files import write_text
 from tallystick_gateway import Gateway, Settings, limits
 from tallystick_gateway.monitoring import expiry_scan, watchdog
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.settings import as_toml
 
 pytestmark = pytest.mark.thorough

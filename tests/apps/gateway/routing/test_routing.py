@@ -17,7 +17,7 @@ from tallystick import AccessDenied, NameKind, Quote, Reserve
 from tallystick.environment import Environment
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
-from tallystick_gateway.errors import NotFound
+from tallystick_gateway.problems.errors import NotFound
 from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.providers import ProviderStore

@@ -7,6 +7,7 @@ import pytest
 
 from tallystick_gateway import Route
 from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.problems.server_faults import ServerFault as Fault
 from tallystick_gateway.routing.diagnosis import CallForm, Cap, Finding
 from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.routing.server_state import (
@@ -20,7 +21,6 @@ from tallystick_gateway.routing.server_state import (
     Tick,
 )
 from tallystick_gateway.routing.tally import Failure
-from tallystick_gateway.server_faults import ServerFault as Fault
 
 pytestmark = pytest.mark.thorough
 

@@ -6,8 +6,8 @@ import pytest
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.vendor_cost import read_cost, without_cost
+from tallystick_gateway.problems.server_faults import ServerFault
 from tallystick_gateway.routing.tally import Failure, Tally
-from tallystick_gateway.server_faults import ServerFault
 
 
 @pytest.mark.parametrize(

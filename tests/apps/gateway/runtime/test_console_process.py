@@ -22,9 +22,9 @@ from tallystick import ConfigurationError
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.asgi.connection_limits import IdleConnections
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http import console_proxy
 from tallystick_gateway.http.console_proxy import client_address, network_of
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.runtime import supervisor
 from tallystick_gateway.runtime.supervisor import Supervisor
 from tallystick_gateway.store import status, uncharged_calls

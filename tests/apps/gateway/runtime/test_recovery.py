@@ -19,7 +19,7 @@ from tallystick_gateway.billing import hold_journal, past_captures
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.billing.pricing import pricing_from_card
-from tallystick_gateway.errors import JournalFull
+from tallystick_gateway.problems.errors import JournalFull
 
 HOLDS = [HoldId(bytes([number]) * 16) for number in range(4)]
 USED = RecordedUsage(Usage({Meter.INPUT: 5, Meter.OUTPUT: 7}), CaptureSource.GATEWAY_COUNTED)

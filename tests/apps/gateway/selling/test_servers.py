@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from tallystick_gateway import Route, Settings
-from tallystick_gateway.errors import ApiError, Conflict, DatabaseUnavailable, Rejected
+from tallystick_gateway.problems.errors import ApiError, Conflict, DatabaseUnavailable, Rejected
 from tallystick_gateway.routing.route_checks import RouteChecks
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.models import is_large_change

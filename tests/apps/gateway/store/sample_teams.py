@@ -20,7 +20,7 @@ from tests.apps.gateway.store.samples import ROUTE
 from tallystick import SigningKey
 from tallystick_gateway import ApiKeys, Settings, limits
 from tallystick_gateway.api_keys import PREFIX, hash_of
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.store import audit_log, customers, key_changes, members
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_rows import StoredKey

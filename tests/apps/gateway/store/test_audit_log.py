@@ -18,7 +18,7 @@ from typer.testing import CliRunner
 from tallystick import ConfigurationError, InvalidArgument
 from tallystick_gateway import revocations
 from tallystick_gateway.cli import commands
-from tallystick_gateway.errors import CodeExpired, NameTaken
+from tallystick_gateway.problems.errors import CodeExpired, NameTaken
 from tallystick_gateway.store import audit_log, outbox, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes

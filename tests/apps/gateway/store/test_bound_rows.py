@@ -15,7 +15,7 @@ from tests.apps.gateway.top_up.conftest import SECRET, database, server  # noqa:
 
 from tallystick_gateway import Restrictions
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.errors import CodeExpired
+from tallystick_gateway.problems.errors import CodeExpired
 from tallystick_gateway.store import (
     schema,
 )

@@ -9,7 +9,7 @@ from tests.apps.gateway.prepared_database import copy_empty_database
 from tests.apps.gateway.store.tampering import FORGED_CREDIT, sql, store
 from tests.apps.gateway.top_up.conftest import database, kind
 
-from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.store import backup, outbox, restore_checks, schema
 from tallystick_gateway.store.database import Database, JoinedTables
 from tallystick_gateway.store.maintenance import back_up, restore

@@ -6,7 +6,7 @@ import pytest
 from tests.apps.gateway.top_up.conftest import database, kind
 
 from tallystick import reference_number
-from tallystick_gateway.errors import CodeExpired, NotFound
+from tallystick_gateway.problems.errors import CodeExpired, NotFound
 from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.debits import RETURN, Debit

@@ -16,8 +16,8 @@ from tests.apps.gateway.monitoring.cures import cured
 from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
-from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.problems.errors import DatabaseUnavailable
+from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE

@@ -12,8 +12,8 @@ from tests.apps.gateway.store.samples import ROUTE
 
 from tallystick import ConfigurationError
 from tallystick_gateway import Route
-from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.acceptance import pause_provider
+from tallystick_gateway.problems.errors import NotFound
 from tallystick_gateway.store.providers import ProviderStore, Totals
 
 __all__ = ["keys"]  # a fixture

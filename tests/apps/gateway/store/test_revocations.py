@@ -14,8 +14,8 @@ from tests.apps.gateway.store.sample_teams import (
 )
 
 from tallystick_gateway import revocations
-from tallystick_gateway.errors import CodeExpired
 from tallystick_gateway.hub.acceptance import pause_provider
+from tallystick_gateway.problems.errors import CodeExpired
 from tallystick_gateway.store import audit_log, customers, key_changes, members, people, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes

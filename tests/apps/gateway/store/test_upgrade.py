@@ -30,8 +30,8 @@ from tallystick import ConfigurationError
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import limits
 from tallystick_gateway.cli import database as commands
-from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.hub.commission_progress import CommissionCursor
+from tallystick_gateway.problems.errors import DatabaseUnavailable
 from tallystick_gateway.store import (
     custody_seed,
     debits,

@@ -7,7 +7,7 @@ from tests.apps.gateway.top_up.conftest import DAILY, USD, TopUpShop
 from tests.apps.gateway.top_up.killed import STEPS
 
 from tallystick import Client
-from tallystick_gateway.errors import CreditPending
+from tallystick_gateway.problems.errors import CreditPending
 from tallystick_gateway.top_up import open_float
 
 

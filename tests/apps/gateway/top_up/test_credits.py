@@ -18,7 +18,7 @@ from tests.client.memory_ledger import also_in_memory
 
 from tallystick import AsyncClient, InvalidArgument, LimitOf, Stored, TallystickError
 from tallystick.profile import load_signer
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     CodeExpired,
     CodeNotFound,
     CodeUsed,

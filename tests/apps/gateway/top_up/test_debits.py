@@ -14,7 +14,7 @@ from tests.client.memory_ledger import also_in_memory
 from tallystick import AsyncClient, LimitOf, ProtocolError, Stored, Transfer, reference_number
 from tallystick.profile import load_signer
 from tallystick_gateway import Gateway
-from tallystick_gateway.errors import DebitPending, Rejected
+from tallystick_gateway.problems.errors import DebitPending, Rejected
 from tallystick_gateway.store import audit_log, debits, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN

@@ -10,7 +10,7 @@ from tests.apps.gateway.top_up.conftest import FLOAT, USD, TopUpShop, on_both
 from tests.campaign.operator_actions import run
 from tests.client.memory_ledger import also_in_memory
 
-from tallystick_gateway.errors import CreditCancelled, CreditHeld, FloatExhausted
+from tallystick_gateway.problems.errors import CreditCancelled, CreditHeld, FloatExhausted
 from tallystick_gateway.store.payments import backlog
 
 

@@ -13,7 +13,7 @@ from tests.client.memory_ledger import also_in_memory
 
 from tallystick.resources.history import History
 from tallystick_gateway import Gateway
-from tallystick_gateway.errors import CreditPending
+from tallystick_gateway.problems.errors import CreditPending
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import Payments

@@ -17,10 +17,10 @@ from tests.client.memory_ledger import also_in_memory, only_in_memory
 
 from tallystick import AsyncClient, InvalidArgument
 from tallystick_gateway import ApiKeys, Gateway, Payer
-from tallystick_gateway.errors import CreditFailed, DatabaseUnavailable, FloatExhausted
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
 from tallystick_gateway.http.stripe_events import StripeEvents
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.problems.errors import CreditFailed, DatabaseUnavailable, FloatExhausted
 from tallystick_gateway.runtime.supervisor import ConsoleProcess
 from tallystick_gateway.settings import require_stripe_secret
 from tallystick_gateway.store import audit_log

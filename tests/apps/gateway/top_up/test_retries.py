@@ -10,7 +10,7 @@ from tests.apps.gateway.top_up.mishaps import interrupt
 from tests.client.memory_ledger import only_in_memory
 
 from tallystick import AsyncClient, Code, ConnectionFailed, LimitOf, LimitWindow
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     CreditFailed,
     CreditPending,
     DebitPending,

@@ -15,7 +15,7 @@ from tests.earlier_clock import earlier_clock
 from tallystick import ArchiveUnavailable, Scope
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_gateway.errors import CreditPending
+from tallystick_gateway.problems.errors import CreditPending
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import RETURN

@@ -8,7 +8,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import UNLIMITED
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, Limits
 from tallystick_gateway.customers.plan.inputs import Restores
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store.wanted import LATEST, NEVER_KNOWN, PENDING, Change, Periods, Wanted
 
 

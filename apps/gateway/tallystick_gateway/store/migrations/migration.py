@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from sqlalchemy import Column, Connection, MetaData, Table, inspect, select
 
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher
 from tallystick_gateway.store.engine import Row, describe_row, upsert
 

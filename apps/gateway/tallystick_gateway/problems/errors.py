@@ -35,7 +35,7 @@ from typing import Final, Self
 from tallystick import ClaimOpen, ConfigurationError, TallystickError, Unpriced
 from tallystick.prices.errors import UnpricedReason
 from tallystick_gateway import limits
-from tallystick_gateway.server_faults import Outage, ServerFault, VendorLimit
+from tallystick_gateway.problems.server_faults import Outage, ServerFault, VendorLimit
 
 __all__ = [
     "ApiError",

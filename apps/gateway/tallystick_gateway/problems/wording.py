@@ -1,4 +1,4 @@
-"""How a kind of problem is put into words: see `problems.py`."""
+"""How a kind of problem is put into words: see `seller_problems.py`."""
 
 from dataclasses import dataclass
 

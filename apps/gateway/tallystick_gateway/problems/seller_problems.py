@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from tallystick_gateway import claim_problems, server_problems
-from tallystick_gateway.wording import Wording
+from tallystick_gateway.problems import claim_problems, server_problems
+from tallystick_gateway.problems.wording import Wording
 
 _CHANGING_VALUES: Final = {
     "amount",

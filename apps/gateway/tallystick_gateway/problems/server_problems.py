@@ -1,8 +1,8 @@
-"""The causes and cures of the problems of model servers: see `problems.py`."""
+"""The causes and cures of the problems of model servers: see `seller_problems.py`."""
 
 from typing import Final
 
-from tallystick_gateway.wording import Wording
+from tallystick_gateway.problems.wording import Wording
 
 DOWN: Final = Wording(
     "The server %(url)s of %(provider)s does not respond. It serves %(models)s.",

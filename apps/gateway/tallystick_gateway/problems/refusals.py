@@ -30,7 +30,7 @@ from tallystick import (
     UnknownKey,
     Unpriced,
 )
-from tallystick_gateway.errors import (
+from tallystick_gateway.problems.errors import (
     ApiError,
     CardPending,
     ClaimAwaitsFunds,
@@ -42,7 +42,7 @@ from tallystick_gateway.errors import (
     drop_frames,
     retry_after_header,
 )
-from tallystick_gateway.server_faults import Outage
+from tallystick_gateway.problems.server_faults import Outage
 
 SPEND_KEY_REVOKED: Final = "The SPEND key that signs this API key's payments was revoked."
 _RENEW: Final = "Renew it with `tallystick mandate renew`."

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tallystick_gateway.wording import Wording
+from tallystick_gateway.problems.wording import Wording
 
 _WAIVE: Final = "tallystick claim waive %(claim)s -k %(owner)s"
 

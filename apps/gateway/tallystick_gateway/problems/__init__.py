@@ -1,0 +1,1 @@
+"""The gateway's errors and refusals, and the problems that it lists for the seller."""
