@@ -43,7 +43,7 @@ from tallystick_node.admin.join import FINGERPRINT_DIGITS
 from tallystick_node.admin.key_backup import KEPT_FILES
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.consensus.stale_replica import mark_copy
-from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
+from tallystick_node.directory_sync import is_unused, replace_file
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
 from tallystick_node.peers.certificates import is_issued_by, is_valid_certificate
 from tallystick_node.peers.identity import (
@@ -58,6 +58,7 @@ from tallystick_node.peers.identity import (
     create_seeds,
     initialise,
 )
+from tallystick_proto.durable_files import sync_directory
 
 REQUEST_FILE: Final = "request.json"
 CA_PATH: Final = f"{IDENTITY_DIRECTORY}/{CA_CERTIFICATE_FILE}"

@@ -46,7 +46,7 @@ from tallystick_ledger.governance.restore import lineage, parse_all
 from tallystick_ledger.ids import LedgerId, TimestampNs
 from tallystick_node.admin.key_backup import restore_missing_files
 from tallystick_node.consensus.stale_replica import mark_copy
-from tallystick_node.directory_sync import replace_file, sync_directory
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import AlreadyInitialisedError, ConfigError, RecoveryRefusedError
 from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.identity import (
@@ -61,6 +61,7 @@ from tallystick_node.peers.node_recovery import BACK_UP, RecoveryResponse
 from tallystick_node.peers.wire import RECOVER, SERVICE
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
+from tallystick_proto.durable_files import sync_directory
 
 # Holds the new incarnation until `finish_recovery` completes.
 NEW_INCARNATION_FILE: Final = f"{INCARNATION_FILE}.new"

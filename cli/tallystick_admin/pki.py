@@ -20,7 +20,6 @@ This module never reads the clock. Validity periods are based on the caller's `n
 """
 
 import hashlib
-import os
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -43,7 +42,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from tallystick_node.directory_sync import sync_directory
+from tallystick_proto.durable_files import new_file, sync_directory
 
 CA_CERTIFICATE_FILE: Final = "ca.pem"
 CA_KEY_FILE: Final = "ca-key.pem"
@@ -61,7 +60,6 @@ NODE_LIFETIME: Final = timedelta(days=825)
 # Raft IDs are u64, and 0 means "no node".
 MAX_RAFT_ID: Final = 2**64 - 1
 
-_FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
 
 
@@ -409,12 +407,8 @@ def write_node_credentials(directory: Path, credentials: NodeCredentials) -> Non
 
 def _write_private(path: Path, content: bytes) -> None:
     path.parent.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
-    # Set the mode at creation, so that the key is never readable by others.
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _FILE_MODE)
-    with os.fdopen(descriptor, "wb") as file:
+    with new_file(path) as file:
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
 
 
 def _to_datetime(now_ns: int) -> datetime:

@@ -28,10 +28,10 @@ from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
-from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.limits import PROGRESS_INTERVAL_S
 from tallystick_node.portability import process_identity
 from tallystick_node.process_setup import launch_environment
+from tallystick_proto.durable_files import owner_only_opener
 from tallystick_proto.v1 import ledger_pb2
 
 PID_FILE: Final = "node.pid"

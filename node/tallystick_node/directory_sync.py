@@ -1,15 +1,8 @@
-"""Helpers for durable, atomic file writes.
+"""Replaces the small files of a node's directory, and recognizes an unused directory."""
 
-An fsync of a file does not persist its directory entry, which a power failure can undo.
-"""
-
-import os
 from pathlib import Path
 
-
-def owner_only_opener(path: str, flags: int) -> int:
-    """An `opener` for `open` that creates files accessible only to their owner."""
-    return os.open(path, flags, 0o600)
+from tallystick_proto.durable_files import OWNER_ONLY, atomic_write, sync_directory
 
 
 def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> None:
@@ -22,27 +15,11 @@ def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> Non
     """
     unfinished = path.with_suffix(".new")
     unfinished.unlink(missing_ok=True)  # a leftover file would keep its permissions
-    with open(unfinished, "xb", opener=owner_only_opener if is_private else None) as file:
+    with atomic_write(path, unfinished, OWNER_ONLY if is_private else 0o666) as file:
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    unfinished.rename(path)
     sync_directory(path.parent)
 
 
 def is_unused(directory: Path) -> bool:
     """Returns whether a directory is missing or empty, apart from a new volume's `lost+found`."""
     return not directory.exists() or all(each.name == "lost+found" for each in directory.iterdir())
-
-
-def sync_directory(directory: Path) -> None:
-    """Fsyncs a directory, so that created and renamed files survive a crash.
-
-    Raises:
-        OSError: The sync failed.
-    """
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -1,1 +1,4 @@
-"""The wire protocol: `.proto` files and generated code in `v1`, plus framing and TLS."""
+"""What nodes and clients share besides the ledger's definition.
+
+That is the wire protocol (`v1`, `transport`), the clock, backoff, file locks and durable writes.
+"""

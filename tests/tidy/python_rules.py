@@ -76,7 +76,7 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_cli": _UP_TO_SDK | {"tallystick_core"},
-    "tallystick_bridge": frozenset({"tallystick", "tallystick_cli"}),
+    "tallystick_bridge": frozenset({"tallystick", "tallystick_cli", "tallystick_proto"}),
     "tallystick_gateway": _UP_TO_SDK | {"tallystick_cli"},
     "tallystick_console": _UP_TO_SDK | {"tallystick_cli", "tallystick_gateway"},
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
@@ -92,7 +92,7 @@ FOLDER_LAYERS: Final = {
         * config encoding+genesis+governance+proofs+records+results+signing+state_rows
         cited_payments spec
     """,
-    "tallystick_proto": "clock v1 transport",
+    "tallystick_proto": "backoff clock durable_files file_locks v1 transport",
     "tallystick_node": """
         * storage peers consensus applying admin reading writing clients
         object_store epochs archive app process __main__

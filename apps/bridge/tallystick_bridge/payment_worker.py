@@ -24,7 +24,7 @@ import asyncio
 import math
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
@@ -47,6 +47,7 @@ from tallystick_bridge.ledger_connections import LOG, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.payee_transfers import ConfirmedTransfer
 from tallystick_bridge.routes import Route, describe_blocked
+from tallystick_proto.backoff import Backoff
 
 # Rejections that may be due to the payee. If the relayer's account is the cause, the mark fails
 # too.
@@ -73,7 +74,6 @@ class _PaymentState:
         may_pay: Whether the payer is allowed to use the route.
         seen_s: When the hold was found, by the monotonic clock.
         due_s: When it is next processed.
-        delay_s: The last backoff delay, or 0.
         row: The hold's row, once confirmed.
         destination: The confirmed destination. None until then, or if the hold has none.
         reason: The reason to return the payment, as of this round.
@@ -88,7 +88,9 @@ class _PaymentState:
     may_pay: bool
     seen_s: float
     due_s: float = 0.0
-    delay_s: float = 0.0
+    backoff: Backoff = field(
+        default_factory=lambda: Backoff(limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
+    )
     row: HoldRow | None = None
     destination: Destination | None = None
     reason: ReturnReason | None = None
@@ -382,8 +384,7 @@ class PaymentWorker:
             LOG.warning(
                 "Hold %s of %s is blocked: %s.", payment.hold.hex(), self._route.name, cause
             )
-        payment.delay_s = min(2 * payment.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
-        payment.cause, payment.due_s = cause, time.monotonic() + payment.delay_s
+        payment.cause, payment.due_s = cause, time.monotonic() + payment.backoff.next_delay_s()
 
     def _set_at_risk(self, payment: _PaymentState, amount: int) -> None:
         self._at_risk += amount - payment.at_risk

@@ -36,6 +36,7 @@ from tallystick_bridge import limits, payee_transfers
 from tallystick_bridge.ledger_connections import LOG, Ledger, decoded_record, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.routes import Route
+from tallystick_proto.backoff import Backoff
 
 _REFUNDS: Final = HistoryFilter((Kind.REFUND,), Outcome.EXECUTED)
 _LEDGER_BYTES: Final = 4
@@ -60,7 +61,9 @@ class _RefundQueue:
 
     refunds: deque[ReceivedRefund] = field(default_factory=deque)
     due_s: float = 0.0
-    delay_s: float = 0.0
+    backoff: Backoff = field(
+        default_factory=lambda: Backoff(limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
+    )
 
 
 class RefundNotReady(Exception):  # noqa: N818 - a public name
@@ -189,12 +192,11 @@ class Refunds:
 
     async def _process_queue(self, queue: _RefundQueue, metrics: RouteMetrics) -> None:
         async with retrying():
-            if await self._send(queue.refunds[0], metrics, is_first=not queue.delay_s):
+            if await self._send(queue.refunds[0], metrics, is_first=not queue.backoff.bound_s):
                 queue.refunds.popleft()
-                queue.delay_s = 0.0
+                queue.backoff.reset()
                 return
-        queue.delay_s = min(2 * queue.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
-        queue.due_s = time.monotonic() + queue.delay_s
+        queue.due_s = time.monotonic() + queue.backoff.next_delay_s()
 
     async def _send(
         self, returned: ReceivedRefund, metrics: RouteMetrics, *, is_first: bool

@@ -57,8 +57,9 @@ from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.rules import DEFAULT
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES, WHAT_TO_SAVE
 from tallystick_node.config import CONFIG_FILE
-from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
+from tallystick_node.directory_sync import is_unused, replace_file
 from tallystick_node.peers.identity import GENESIS_FILE
+from tallystick_proto.durable_files import sync_directory
 
 app = typer.Typer()
 

@@ -18,7 +18,7 @@ from tallystick.cross_ledger.introductions import Introduction
 from tallystick.cross_ledger.route_offers import RouteOffer, read_offers
 from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_terminal
-from tallystick.transport.retry import Backoff
+from tallystick.transport.retry import request_backoff
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.ids import HoldId
@@ -126,7 +126,7 @@ class RelayerClient:
     async def _get(self, agent: Introduction, path: str, max_bytes: int) -> str:
         """Fetches a path from a relayer, retrying temporary failures with backoff."""
         turns = self._turns.setdefault(agent.url, asyncio.Semaphore(limits.RECEIPTS_AT_ONCE))
-        backoff = Backoff(self._connection.environment.jitter)
+        backoff = request_backoff(self._connection.environment.jitter)
         async with turns:
             until_s = self._clock_s() + limits.RECEIPT_TIMEOUT_S
             while True:

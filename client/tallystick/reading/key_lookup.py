@@ -17,7 +17,7 @@ from tallystick.errors.key_lookups import KeyLookup, ReplayedReceipt
 from tallystick.reading.read_requests import Reader
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import FIND_RECORDS
-from tallystick.transport.retry import Backoff
+from tallystick.transport.retry import request_backoff
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     EnvelopeId,
@@ -75,7 +75,7 @@ class KeyFinder:
         return found
 
     async def _confirmed(self, request: FindRecordsRequest) -> FindRecordsResponse:
-        backoff = Backoff(self.environment.jitter)
+        backoff = request_backoff(self.environment.jitter)
         failure: TallystickError = ConnectionFailed("No two nodes confirmed the lookup of the key.")
         with suppress(TimeoutError):
             async with asyncio.timeout(self.deadline_s):

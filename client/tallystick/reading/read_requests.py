@@ -60,7 +60,7 @@ from tallystick.transport.nodes import (
     Response,
 )
 from tallystick.transport.read_attempts import ReadAttempts
-from tallystick.transport.retry import Backoff
+from tallystick.transport.retry import request_backoff
 from tallystick.transport.submit_outcomes import connection_error, rpc_error
 from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick_ledger.ids import (
@@ -268,7 +268,7 @@ class Reader:
         Raises:
             ConnectionFailed, ProtocolError: No leader that has a quorum responded in time.
         """
-        loop, backoff = asyncio.get_running_loop(), Backoff(self._environment.jitter)
+        loop, backoff = asyncio.get_running_loop(), request_backoff(self._environment.jitter)
         give_up_at = loop.time() + deadline_s
         request = ledger_pb2.GetStatusRequest(linearizable=True).SerializeToString()
         while True:
@@ -456,7 +456,7 @@ class Reader:
         """
         loop = asyncio.get_running_loop()
         give_up_at = loop.time() + deadline_s
-        backoff = Backoff(self._environment.jitter)
+        backoff = request_backoff(self._environment.jitter)
         # Even with a short deadline, leave time to retry on another node or connection.
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
         attempts: ReadAttempts[Response] = ReadAttempts()

@@ -23,7 +23,7 @@ from tallystick.resources.base import Resource
 from tallystick.resources.rows import decode_rows, pages_of_keys
 from tallystick.texts.address_book import UnitEntry
 from tallystick.transport.nodes import GET_ENVELOPE, GET_ROWS, ReadMethod, Response
-from tallystick.transport.retry import Backoff, TimeLeft
+from tallystick.transport.retry import TimeLeft, request_backoff
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import UnitId
@@ -152,7 +152,7 @@ async def agreed(
 ) -> _Fact:
     """Repeats a read until two nodes return the same result, and returns it."""
     key, within_s = connection.read_context(signer, deadline_s)
-    time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
+    time, backoff = TimeLeft(within_s), request_backoff(connection.environment.jitter)
     while (fact := await connection.confirmer.agreed_result(method, request, key, read)) is None:
         if time.is_over:
             raise ConnectionFailed("No two nodes returned the same response.")

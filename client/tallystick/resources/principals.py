@@ -26,7 +26,7 @@ from tallystick.resources.keys import Keys
 from tallystick.results import Created
 from tallystick.texts.address_book import require_name
 from tallystick.texts.id_resolution import Party
-from tallystick.texts.text_files import locked, read_json, sync_directory, write_text
+from tallystick.texts.text_files import locked, read_json, sync_directory_if_supported, write_text
 from tallystick.transport.nodes import GET_KEYS, GET_ROWS, LIST_CARDS, ReadMethod
 from tallystick_ledger.ids import (
     NO_ID,
@@ -434,7 +434,7 @@ class _CustomerDirectory:
         """
         if not self.path.is_dir():
             self.path.mkdir(mode=_SECRET_DIRECTORY, parents=True, exist_ok=True)
-            sync_directory(self.path.parent)
+            sync_directory_if_supported(self.path.parent)
         with locked(self._file):
             before = self.read()
             after = complete(before)

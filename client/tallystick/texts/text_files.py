@@ -5,16 +5,12 @@ where an error is. A write leaves either the old file or the new one, even after
 Commands hold a file's lock while they modify it.
 """
 
-import errno
-import importlib
-import os
 import secrets
 import shutil
 import stat
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -22,12 +18,11 @@ from tallystick.errors import ConfigurationError, InvalidArgument, TallystickErr
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.config.toml_json_parsing import parse_json, parse_toml
 from tallystick_ledger.errors import SavedTextError
+from tallystick_proto.durable_files import OWNER_ONLY, atomic_write, sync_directory
+from tallystick_proto.file_locks import holding_lock
 
 # Larger than any handwritten file.
 MAX_BYTES: Final = 16 << 20
-# The errors of file systems without hard links: exFAT, and some network and container mounts.
-_NO_LINKS: Final = frozenset({errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK})
-_REPLACE_PAUSES_S: Final = (0.05, 0.1, 0.25, 0.5, 1.0)
 _T = TypeVar("_T")
 
 
@@ -93,12 +88,13 @@ def write_text(path: Path, text: str, *, mode: int | None = None, replace: bool 
 
 @contextmanager
 def atomic_replace(
-    path: Path, *, mode: int | None = None, usual: int = 0o600, replace: bool = True
+    path: Path, *, mode: int | None = None, usual: int = OWNER_ONLY, replace: bool = True
 ) -> Iterator[Path]:
     """Yields a temporary path that atomically replaces `path` if the `with` body succeeds.
 
     See `write_text` for arguments and errors. A new file gets the permissions `usual` minus the
-    umask. They default to owner-only, because account data is private.
+    umask. They default to owner-only, because account data is private. The body must write to the
+    yielded file, and not put another in its place.
     """
     if replace and _is_special(path):
         with tempfile.TemporaryDirectory() as home:
@@ -111,31 +107,11 @@ def atomic_replace(
     if mode is None and path.exists():
         mode = stat.S_IMODE(path.stat().st_mode)
     new = path.with_name(f".{path.name}.{secrets.token_hex(4)}.new")
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-    os.close(os.open(new, flags, usual if mode is None else 0o600))
-    try:
+    with atomic_write(path, new, usual if mode is None else OWNER_ONLY, replace=replace):
         yield new
-        with new.open("rb+") as file:
-            if mode is not None:
-                new.chmod(mode)  # exact, regardless of the umask
-            os.fsync(file.fileno())
-        if replace:
-            _replace(new, path)
-        else:
-            _move_exclusive(new, path)
-    finally:
-        new.unlink(missing_ok=True)
-    sync_directory(path.parent)
-
-
-def _replace(new: Path, path: Path) -> None:
-    """Renames `new` to `path`. Windows refuses that while any program has `path` open."""
-    for pause_s in _REPLACE_PAUSES_S if os.name == "nt" else ():
-        with suppress(PermissionError):
-            new.replace(path)
-            return
-        time.sleep(pause_s)
-    new.replace(path)
+        if mode is not None:
+            new.chmod(mode)  # exact, regardless of the umask
+    sync_directory_if_supported(path.parent)
 
 
 def _is_special(path: Path) -> bool:
@@ -143,67 +119,25 @@ def _is_special(path: Path) -> bool:
     return path.exists() and not path.is_file()
 
 
-def sync_directory(directory: Path) -> None:
-    """Flushes a directory's entries to disk, ignoring errors.
-
-    fsync(2) on a file does not do this. Windows and some network mounts do not support it.
-    """
+def sync_directory_if_supported(directory: Path) -> None:
+    """Fsyncs a directory, except on Windows and on the network mounts that refuse it."""
     with suppress(OSError):
-        descriptor = os.open(directory, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(directory)
 
 
-@contextmanager
-def locked(path: Path, *, is_shared: bool = False) -> Iterator[None]:
+def locked(
+    path: Path, *, is_shared: bool = False, wait: bool = True
+) -> AbstractContextManager[None]:
     """Holds an advisory lock on `path`, using a lock file next to it.
 
-    The lock file is separate because `path` itself gets replaced. The OS releases the lock when the
-    process exits.
+    The lock file is separate because `path` itself gets replaced.
+
+    Raises:
+        BlockingIOError: Another process has the lock, and `wait` is false.
     """
     path = path.resolve()
-    descriptor = os.open(path.with_name(f".{path.name}.lock"), os.O_RDWR | os.O_CREAT, 0o600)
-    try:
-        _lock(descriptor, is_shared=is_shared)
-        yield
-    finally:
-        os.close(descriptor)
-
-
-def _lock(descriptor: int, *, is_shared: bool) -> None:
-    try:
-        import fcntl  # noqa: PLC0415 - Windows has none
-    except ImportError:
-        # A shared lock only keeps an open database from being deleted, which Windows does itself.
-        if not is_shared:
-            _lock_on_windows(descriptor)
-    else:
-        fcntl.flock(descriptor, fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX)
-
-
-def _lock_on_windows(descriptor: int) -> None:
-    msvcrt = importlib.import_module("msvcrt")
-    while True:
-        try:
-            msvcrt.locking(descriptor, msvcrt.LK_LOCK, 1)
-        except OSError as error:
-            if error.errno != errno.EDEADLK:  # it stops waiting after ten seconds
-                raise
-        else:
-            return
-
-
-def _move_exclusive(temporary: Path, path: Path) -> None:
-    """Moves the temporary file to `path`, or raises FileExistsError if `path` already exists."""
-    try:
-        os.link(temporary, path)  # atomic: the file appears with its full content
-    except OSError as error:
-        if error.errno not in _NO_LINKS:
-            raise
-        os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
-        temporary.replace(path)
+    lock_file = path.with_name(f".{path.name}.lock")
+    return holding_lock(lock_file, create=True, is_shared=is_shared, wait=wait)
 
 
 def _read(

@@ -31,7 +31,7 @@ from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
 from tallystick.transport.clock_jumps import node_clock_jumped
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node
-from tallystick.transport.retry import Backoff
+from tallystick.transport.retry import request_backoff
 from tallystick.transport.send_window import Departure, SendWindow
 from tallystick.transport.submit_outcomes import (
     ELSEWHERE,
@@ -121,7 +121,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         self._departures: dict[asyncio.Future[MessageOutcome], Departure] = {}
         self._unanswered: list[PendingEnvelope[MessageOutcome]] = []  # oldest first
         self._changed = asyncio.Event()
-        self._backoff = Backoff(environment.jitter)
+        self._backoff = request_backoff(environment.jitter)
         self._runner: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:

@@ -2,35 +2,17 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick import limits
 from tallystick.environment import Environment
+from tallystick_proto.backoff import Backoff
 
 Surroundings = Environment  # legacy alias
 
 
-@dataclass(slots=True)
-class Backoff:
-    """Exponential backoff with jitter.
-
-    Each delay is random within the upper half of a bound that doubles with each attempt, so clients
-    that failed together do not retry together.
-    """
-
-    jitter: Callable[[], float]
-    first_s: float = limits.BACKOFF_FIRST_S
-    max_s: float = limits.BACKOFF_MAX_S
-    _bound_s: float = field(init=False, default=0.0)
-
-    def reset(self) -> None:
-        self._bound_s = 0.0
-
-    def next_delay_s(self, at_least_s: float = 0.0) -> float:
-        self._bound_s = min(self._bound_s * 2 or self.first_s, self.max_s)
-        share = 0.5 + self.jitter() / 2
-        return max(self._bound_s * share, at_least_s * (1 + self.jitter() / 4))
+def request_backoff(jitter: Callable[[], float]) -> Backoff:
+    return Backoff(limits.BACKOFF_FIRST_S, limits.BACKOFF_MAX_S, jitter)
 
 
 class TimeLeft:

@@ -23,7 +23,6 @@ from tallystick.errors import ConfigurationError
 from tallystick.transport.deadline_timer import DeadlineTimer
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node, NotConnected
-from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import (
     AttemptResult,
     Outcome,
@@ -34,6 +33,7 @@ from tallystick.transport.submit_outcomes import (
 )
 from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick_ledger.ids import NS_PER_S
+from tallystick_proto.backoff import Backoff
 
 
 class Delivery(ABC, Generic[Outcome]):

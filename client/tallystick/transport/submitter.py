@@ -25,7 +25,7 @@ from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node
-from tallystick.transport.retry import Backoff
+from tallystick.transport.retry import request_backoff
 from tallystick.transport.send_window import SendWindow
 from tallystick.transport.submit_outcomes import (
     AttemptResult,
@@ -217,7 +217,7 @@ class Submitter(Delivery[Receipt]):
     def _start(self, batch: list[PendingEnvelope[Receipt]]) -> None:
         # a direct connection can be closed outside a running loop
         loop = batch[0].future.get_loop()
-        task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter)))
+        task = loop.create_task(self._deliver(batch, request_backoff(self._environment.jitter)))
         self._sent_s = loop.time()
         self._track(task, batch)
 
@@ -299,7 +299,7 @@ class Submitter(Delivery[Receipt]):
 
         async def deliver() -> None:
             await self._confirm_all(batch, AttemptResult(in_doubt=attempt.in_doubt), source)
-            await self._deliver(batch, Backoff(self._environment.jitter))
+            await self._deliver(batch, request_backoff(self._environment.jitter))
 
         def give_up(_: object) -> None:
             for pending in batch:

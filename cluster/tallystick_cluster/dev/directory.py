@@ -8,11 +8,10 @@ The directory is an ordinary cluster, so it can be restarted and managed with `t
     DIR/gateway/        the gateway's directory
 """
 
-import fcntl
 import json
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -32,7 +31,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.marketplace import JOURNAL_SUFFIX, MARKET, PLAN_FILE, TREASURY, Journal, Plan
 from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.address_book import load_book
-from tallystick.texts.text_files import read_json, write_text
+from tallystick.texts.text_files import locked, read_json, write_text
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_cli.commands.marketplace import apply_plan
 from tallystick_cli.support.options import session
@@ -193,10 +192,10 @@ def lock_directory(place: DevMarket) -> Iterator[None]:
     A second instance would otherwise stop the first one's nodes on exit.
     """
     place.directory.mkdir(parents=True, exist_ok=True)
-    with place.notes.with_name(f".{place.notes.name}.lock").open("a") as file:
+    with ExitStack() as stack:
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
+            stack.enter_context(locked(place.notes, wait=False))
+        except BlockingIOError as error:
             raise ConfigurationError(
                 f"`tallystick {place.command}` is already running in {place.directory}.",
                 advice="Use that instance, or choose another directory with --dir.",

@@ -30,7 +30,7 @@ from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.admin.join import JOINING_FILE, JoinFile
 from tallystick_node.admin.key_backup import back_up_keys, overwrite_from_backup
 from tallystick_node.admin.previous_keys import archive_current_keys
-from tallystick_node.directory_sync import replace_file, sync_directory
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
@@ -40,6 +40,7 @@ from tallystick_node.peers.identity import (
     NODES_FILE,
     transport_identity,
 )
+from tallystick_proto.durable_files import sync_directory
 
 NEXT_DIRECTORY: Final = "next"
 _TAKEN_FILE: Final = "TAKEN"

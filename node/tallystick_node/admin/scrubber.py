@@ -30,6 +30,7 @@ from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import Store
 from tallystick_node.throttle import Throttle
+from tallystick_proto.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
 _T = TypeVar("_T")
@@ -109,16 +110,18 @@ class Scrubber:
                 await asyncio.sleep(pace.rest_s(size_bytes))
 
     async def _repair_forever(self) -> None:
-        damage, pause_s = self._segments.damage, REPAIR_FIRST_RETRY_S
+        damage = self._segments.damage
+        backoff = Backoff(REPAIR_FIRST_RETRY_S, REPAIR_LONGEST_RETRY_S)
         while True:
             self._reported.clear()
             for first in damage.pending():
                 damage.finish(first, is_repaired=await self._try_repair(first))
             is_done = not damage.pending()
             with suppress(TimeoutError):
-                async with asyncio.timeout(None if is_done else pause_s):
+                async with asyncio.timeout(None if is_done else backoff.next_delay_s()):
                     await self._reported.wait()
-            pause_s = REPAIR_FIRST_RETRY_S if is_done else min(2 * pause_s, REPAIR_LONGEST_RETRY_S)
+            if is_done:
+                backoff.reset()
 
     async def _try_repair(self, first: int) -> bool:
         async def put_back(payloads: Mapping[int, bytes]) -> bool:

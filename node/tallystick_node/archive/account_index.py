@@ -24,11 +24,11 @@ from typing import Final
 
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_node import limits
-from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.epochs.boundaries import EpochRows
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.table_file import DamagedFileError, TableFile, TableWriter
 from tallystick_node.errors import ArchiveUnavailableError, HistoryLostError
+from tallystick_proto.durable_files import owner_only_opener
 
 GROUP_EPOCHS: Final = 64
 _FAMILY: Final = 1

@@ -14,7 +14,6 @@ from typing import Final, TypeVar
 
 from tallystick_node.archive.account_index import AccountIndex
 from tallystick_node.archive_jobs import idle, may_wait
-from tallystick_node.directory_sync import owner_only_opener, sync_directory
 from tallystick_node.epochs.lost_history import LostHistory
 from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError, HistoryLostError
@@ -25,6 +24,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError
 from tallystick_node.storage.disk_space import missing_bytes, total_bytes
+from tallystick_proto.durable_files import owner_only_opener, sync_directory
 
 _T = TypeVar("_T")
 _FOLDER: Final = "epochs"

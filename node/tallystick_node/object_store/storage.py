@@ -3,17 +3,18 @@
 A backup has the same files in a directory as in object storage (s3_storage.py).
 """
 
-import fcntl
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, Protocol
 
-from tallystick_node.directory_sync import owner_only_opener, replace_file, sync_directory
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
 from tallystick_node.portability import evict_from_page_cache
+from tallystick_proto.durable_files import owner_only_opener, sync_directory
+from tallystick_proto.file_locks import holding_lock
 
 CONTENTS_FILE: Final = "backup.json"
 # Limits the file size, because every run rereads the last file.
@@ -115,15 +116,12 @@ class DirectoryStorage:
     @contextmanager
     def lock(self) -> Iterator[None]:
         self.path.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(self.path, os.O_RDONLY)
-        try:
+        with ExitStack() as stack:
             try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                stack.enter_context(holding_lock(self.path, wait=False))
             except BlockingIOError as error:
                 raise StorageInUseError from error
             yield
-        finally:
-            os.close(descriptor)
 
     def require_conditional_writes(self) -> None:
         """Does nothing, because a directory has `lock` instead."""
@@ -186,12 +184,8 @@ class DirectoryStorage:
             return
         # Two writers may store the same epoch without `lock`, and would share its unfinished file.
         folder.mkdir(mode=0o700, exist_ok=True)
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        with holding_lock(folder):
             self.replace(name, file)
-        finally:
-            os.close(descriptor)
 
     def read_range(self, name: str, offset: int, size: int) -> bytes:
         with self.open(name) as file:

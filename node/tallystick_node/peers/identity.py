@@ -22,7 +22,6 @@ whose persistent state it has lost. Operators can let it rejoin (node_recovery.p
 """
 
 import hashlib
-import os
 import secrets
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -39,9 +38,9 @@ from tallystick_ledger.governance.restore import check_all_signatures, lineage, 
 from tallystick_ledger.governance.restore_terms import NodeList, node_lists
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
 from tallystick_node.storage import Store
+from tallystick_proto.durable_files import new_file, sync_directory
 
 IDENTITY_DIRECTORY: Final = "identity"
 DATABASE_DIRECTORY: Final = "db"
@@ -299,8 +298,5 @@ def _read(path: Path) -> bytes:
 
 
 def _write_new(path: Path, content: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
+    with new_file(path) as file:
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())

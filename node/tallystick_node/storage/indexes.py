@@ -16,8 +16,8 @@ import structlog
 from rocksdict import Rdict
 from tallystick_core import HistoryPageError
 
-from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import UnreadableIndexError
+from tallystick_proto.durable_files import sync_directory
 
 REBUILD_FILE: Final = "REBUILD"
 # RocksDB's messages for corrupt data and unreadable sectors. Other errors, such as too many open

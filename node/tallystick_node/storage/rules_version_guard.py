@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from tallystick_ledger import rules
-from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import DraftRulesError
+from tallystick_proto.durable_files import sync_directory
 
 DRAFT_FILE: Final = "DRAFT"
 

@@ -43,7 +43,6 @@ from typing import Final, Self
 
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
 from tallystick_node.compression import LEVEL, zlib
-from tallystick_node.directory_sync import owner_only_opener, sync_directory
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     CACHED_CHUNKS,
@@ -53,6 +52,7 @@ from tallystick_node.limits import (
     SEGMENT_CHUNK_BYTES,
 )
 from tallystick_node.storage.row_encoding import LogEntry
+from tallystick_proto.durable_files import owner_only_opener, sync_directory
 
 NO_SEGMENT: Final = bytes(32)
 """The predecessor hash of the first segment."""

@@ -23,8 +23,8 @@ from typing import Final
 
 from tallystick_core import Checkpoint
 
-from tallystick_node.directory_sync import sync_directory
 from tallystick_node.limits import CHECKPOINT_CHUNK_BYTES, CHECKPOINT_SYNC_BYTES, CHECKPOINTS_KEPT
+from tallystick_proto.durable_files import sync_directory
 
 _HEAD: Final = struct.Struct("<4sIQQ")
 _MAGIC: Final = b"TSK1"

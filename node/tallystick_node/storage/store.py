@@ -26,7 +26,6 @@ import structlog
 from tallystick_core import Checkpoint
 
 from tallystick_ledger.limits import MAX_U64
-from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import (
     AlreadyInitialisedError,
     DamagedLogError,
@@ -55,6 +54,7 @@ from tallystick_node.storage.segment_chain import SealedLog, SealedRow
 from tallystick_node.storage.segments import Runs
 from tallystick_node.storage.snapshots import Snapshots
 from tallystick_node.storage.sync_mark import SyncMark
+from tallystick_proto.durable_files import sync_directory
 
 OWNER_KEY: Final = b"owner"
 PEER_PREFIX: Final = b"peer"

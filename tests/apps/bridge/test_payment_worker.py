@@ -201,7 +201,7 @@ async def test_a_frozen_account_costs_one_attempt_and_lost_holds_raise_alarms(sc
     async with working(scene) as worker:
         await worker.run(40)
         assert await is_open(scene, paid, unpaid) == [True, True]
-        assert worker._payments[unpaid].delay_s == 60
+        assert worker._payments[unpaid].backoff.bound_s == 60
         assert await refusal_count(scene.north, scene.pool) == 3
         assert await refusal_count(scene.south, scene.inbox) == 2
         await scene.south.client.holds.release(released, signer=scene.inbox.signer)

@@ -117,7 +117,7 @@ def test_a_failed_write_leaves_the_old_file(
     def fail(descriptor: int) -> None:
         raise OSError(errno.ENOSPC, f"full: {descriptor}")
 
-    monkeypatch.setattr(text_files.os, "fsync", fail)
+    monkeypatch.setattr(os, "fsync", fail)
     with pytest.raises(OSError, match="full"):
         write(path)
     assert path.read_text() == "old"

@@ -20,10 +20,10 @@ from tallystick_node.consensus.stale_replica import (
     mark_original,
     refresh_marker_forever,
 )
-from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
 from tallystick_node.storage.sync_mark import SyncMark
+from tallystick_proto.durable_files import sync_directory
 
 
 @pytest.fixture

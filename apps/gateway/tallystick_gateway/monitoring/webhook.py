@@ -19,6 +19,7 @@ from tallystick_gateway.settings.webhook import Webhook, read_secret
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import Entry
+from tallystick_proto.backoff import Backoff
 from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -37,7 +38,7 @@ class WebhookSender:
         self._database = database
         self._settings = settings
         self._lease = database.blocking, MACHINE.random_bytes(16).hex()
-        self._retry_s = 0.0
+        self._backoff = Backoff(1.0, limits.WEBHOOK_MAX_RETRY_S)
 
     async def run(self) -> None:
         timeout = aiohttp.ClientTimeout(total=limits.WEBHOOK_TIMEOUT_S)
@@ -65,9 +66,8 @@ class WebhookSender:
                         return 0.0
                     if problem := await self._post(session, entry):
                         _LOG.warning("The webhook did not take entry %d: %s", entry.number, problem)
-                        self._retry_s = min(2 * self._retry_s or 1.0, limits.WEBHOOK_MAX_RETRY_S)
-                        return self._retry_s
-                    self._retry_s = 0.0
+                        return self._backoff.next_delay_s()
+                    self._backoff.reset()
                     await run(partial(outbox.update, *self._lease, number=entry.number))
                 await run(partial(outbox.update, *self._lease, number=found[-1].number))
         return 0.0

@@ -95,7 +95,7 @@ class UpstreamHealth:
             return False
         if is_stream and state.fault is ServerFault.BAD_RESPONSE:
             return False  # a stream that breaks off cannot fall back
-        return self._clock() >= max(self._next_trial_at, state.backoff.retry_at)
+        return self._clock() >= max(self._next_trial_at, state.pacing.retry_at)
 
     def postpone_trial(self) -> None:
         self._next_trial_at = self._clock() + limits.TRIAL_PAUSE_S

@@ -20,8 +20,8 @@ from typing import Final, NamedTuple, TypeAlias
 
 from tallystick_gateway import limits
 from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
-from tallystick_gateway.routing.backoff import Backoff, Cause, Evidence
 from tallystick_gateway.routing.diagnosis import CallForm, Cap, Diagnosis, Finding, Step, all_forms
+from tallystick_gateway.routing.pacing import Cause, Evidence, Pacing
 from tallystick_gateway.routing.tally import Failure, Tally
 
 # A server with one of these faults may be able to serve other customers.
@@ -97,7 +97,7 @@ Event: TypeAlias = Served | Failed | ListMissing | Tick | Answered | Shared | Ro
 
 
 class _Planned(NamedTuple):
-    """The next test. It waits for `not_before`, and for the backoff of its cause."""
+    """The next test. It waits for `not_before`, and for the pause of its cause."""
 
     cause: Cause
     planned_at: float
@@ -116,7 +116,7 @@ class ServerState:
         is_shared: Whether another worker has made that finding.
         planned: The next test, if one is wanted.
         test: The running test, whose current call the caller of `advance` must make.
-        backoff: When tests may start.
+        pacing: When tests may start.
         forms: Those that the server has served, in the order of their first success.
         first_step: REASONING if the model has needed it.
         passed_at: When a test last passed, unless a later test was answered with an error.
@@ -127,7 +127,7 @@ class ServerState:
     is_shared: bool = False
     planned: _Planned | None = None
     test: Diagnosis | None = None
-    backoff: Backoff = field(default_factory=Backoff)
+    pacing: Pacing = field(default_factory=Pacing)
     forms: tuple[CallForm, ...] = ()
     first_step: Step = Step.SHORT
     passed_at: float | None = None
@@ -222,7 +222,7 @@ def _plan(state: ServerState, new: _Planned) -> ServerState:
 
 
 def _due_at(state: ServerState, planned: _Planned, now: float) -> float:
-    return max(planned.not_before, state.backoff.allows_at(planned.cause, now))
+    return max(planned.not_before, state.pacing.allows_at(planned.cause, now))
 
 
 def _after_tick(state: ServerState, tick: Tick, now: float, tally: Tally) -> ServerState:
@@ -254,18 +254,18 @@ def _start_test(
         forms = [*all_forms(generates=generates, streams_first=bool(form and form.is_stream))]
         if state.finding:
             forms.sort(key=lambda each: each != form)
-    backoff = state.backoff
+    pacing = state.pacing
     if planned.cause.evidence is not Evidence.TEST:  # that pause starts when the test has failed
         # Only a test can tell a low account from an empty one, so it runs as often as is allowed.
         longest_s = limits.BILLED_TEST_EVERY_S if state.refused_cap else limits.MAX_TEST_PAUSE_S
-        backoff = backoff.doubled(planned.cause, now, longest_s)
+        pacing = pacing.doubled(planned.cause, now, longest_s)
     test = Diagnosis(now, tuple(forms), cap, state.fault, state.first_step)
-    return replace(state, planned=None, test=test, backoff=backoff)
+    return replace(state, planned=None, test=test, pacing=pacing)
 
 
 def _after_answer(state: ServerState, answer: Answered, now: float, tally: Tally) -> ServerState:
-    backoff = state.backoff.after_call(now, answer.retry_after_s, is_billed=answer.is_billed)
-    test, state = state.test, replace(state, test=None, backoff=backoff)
+    pacing = state.pacing.after_call(now, answer.retry_after_s, is_billed=answer.is_billed)
+    test, state = state.test, replace(state, test=None, pacing=pacing)
     if test is None:  # a real call was served meanwhile
         return state
     if answer.fault is None and test.step is not Step.HIGH_CAP:
@@ -334,14 +334,12 @@ def _after_route_change(state: ServerState, change: RouteChanged, now: float) ->
         planned = _retest(state.finding, now)
     elif state.test:
         planned = _retest(Finding(ServerFault.TIMEOUT, state.test.form, state.test.high_cap), now)
-    return replace(state, planned=planned, test=None, backoff=Backoff())
+    return replace(state, planned=planned, test=None, pacing=Pacing())
 
 
 def _healthy(state: ServerState) -> ServerState:
-    backoff = state.backoff.after_cure() if state.listed else state.backoff
-    return replace(
-        state, phase=Phase.HEALTHY, finding=None, planned=None, test=None, backoff=backoff
-    )
+    pacing = state.pacing.after_cure() if state.listed else state.pacing
+    return replace(state, phase=Phase.HEALTHY, finding=None, planned=None, test=None, pacing=pacing)
 
 
 def _list(state: ServerState, finding: Finding) -> ServerState:
@@ -359,8 +357,8 @@ def _retest_later(
     state: ServerState, finding: Finding, now: float, longest_s: float
 ) -> ServerState:
     planned = _retest(finding, now)
-    backoff = state.backoff.doubled(planned.cause, now, longest_s)
-    return replace(state, planned=planned, backoff=backoff)
+    pacing = state.pacing.doubled(planned.cause, now, longest_s)
+    return replace(state, planned=planned, pacing=pacing)
 
 
 def _with_form(state: ServerState, form: CallForm) -> ServerState:

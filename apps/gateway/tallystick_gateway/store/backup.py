@@ -8,7 +8,7 @@ from typing import Final
 
 from sqlalchemy import Connection, select
 
-from tallystick.texts.text_files import sync_directory
+from tallystick.texts.text_files import sync_directory_if_supported
 from tallystick_gateway.problems.errors import ConfigurationError
 from tallystick_gateway.store import encryption, migrations, schema
 from tallystick_gateway.store.engine import SQLITE_FILE, DatabaseEngine
@@ -35,7 +35,7 @@ def write_backup(engine: DatabaseEngine, source: Connection, path: Path) -> None
             with closing(sqlite3.connect(copy.path)) as finished:
                 finished.execute("PRAGMA journal_mode = WAL")
             copy.path.rename(path)
-        sync_directory(path.parent)
+        sync_directory_if_supported(path.parent)
     except OSError as error:
         raise ConfigurationError(f"Cannot create {path}: {error.strerror}.") from error
 

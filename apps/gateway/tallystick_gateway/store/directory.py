@@ -1,6 +1,5 @@
 """Ensures that only one gateway at a time uses a directory, and names the journals there."""
 
-import fcntl
 import os
 import socket
 from hashlib import sha256
@@ -8,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick_gateway.problems.errors import ConfigurationError
+from tallystick_proto.file_locks import holding_lock, lock
 
 _JOURNAL: Final = "journal"
 _LOCK: Final = "lock"
@@ -39,11 +39,10 @@ def is_in_use(directory: Path) -> bool:
 
 def is_locked(path: Path) -> bool:
     try:
-        with path.open("rb") as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        with holding_lock(path, is_shared=True, wait=False):
+            return False
     except OSError as error:
         return isinstance(error, BlockingIOError)
-    return False
 
 
 def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
@@ -61,7 +60,7 @@ def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
     except OSError as error:
         raise ConfigurationError(f"Cannot open {path}: {error.strerror}.") from error
     try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock(file, wait=False)
     except OSError as error:
         os.close(file)
         raise ConfigurationError(f"Another gateway is already running in {directory}.") from error

@@ -5,7 +5,6 @@ time in the file `clock`, and holds a lock on that file. Without the file, each 
 ignores the jumps that it sees itself.
 """
 
-import fcntl
 import os
 import socket
 import struct
@@ -19,6 +18,7 @@ from typing import Final
 from tallystick_gateway import limits
 from tallystick_gateway.store.directory import is_locked
 from tallystick_proto.clock import PROCESS_CLOCK, MonotonicEvent, since_boot_ns
+from tallystick_proto.file_locks import lock
 
 _FILE: Final = "clock"
 _CONTENT: Final = struct.Struct("<qqI")  # the time, the time of the boot, and the host
@@ -58,7 +58,7 @@ def publishing(directory: Path) -> Iterator[None]:
 def _write(descriptor: int) -> None:
     now_ns = PROCESS_CLOCK.now_ns()
     with suppress(OSError):  # the disk is full, or another process has the lock
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock(descriptor, wait=False)
         os.pwrite(descriptor, _CONTENT.pack(now_ns, now_ns - since_boot_ns(), _this_host()), 0)
 
 

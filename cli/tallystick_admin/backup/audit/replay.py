@@ -37,9 +37,9 @@ from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.state import State
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import load_citations
-from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
+from tallystick_proto.durable_files import owner_only_opener
 
 _BODY_BYTES: Final = slice(32, 36)  # in the block header
 _RULES_BYTES: Final = slice(6, 8)  # in the block header

@@ -48,7 +48,7 @@ from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.old_log import ArchivedLog
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
-from tallystick_node.directory_sync import replace_file, sync_directory
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.epochs.notes import RESTORED_RUNS, parse_members
 from tallystick_node.errors import (
     AlreadyInitialisedError,
@@ -68,6 +68,7 @@ from tallystick_node.peers.identity import (
 from tallystick_node.storage import Store
 from tallystick_node.storage.archive_rows import ShortLogStage
 from tallystick_node.storage.row_encoding import HardState, LogEntry
+from tallystick_proto.durable_files import sync_directory
 
 _TERM: Final = 1
 _UNFINISHED: Final = f"{INCARNATION_FILE}.unfinished"

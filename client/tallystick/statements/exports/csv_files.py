@@ -8,10 +8,12 @@ but the exact integers are next to them.
 """
 
 import csv
+import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, tzinfo
 from enum import StrEnum
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Final
 
 from tallystick.statements.exports.export_rows import (
@@ -137,10 +139,13 @@ def _rewrite_with_tabs(path: Path, places: set[int], reader: Reader) -> None:
     """
     encoding, delimiter = _encoding(reader), _delimiter(reader)
     with (
-        atomic_replace(path) as marked,
-        path.open(encoding=encoding, newline="") as before,
-        marked.open("w", encoding=encoding, newline="") as after,
+        TemporaryFile("w+", encoding=encoding, newline="", dir=path.parent) as before,
+        path.open("r+", encoding=encoding, newline="") as after,
     ):
+        shutil.copyfileobj(after, before)
+        before.seek(0)
+        after.seek(0)
+        after.truncate()
         rows = csv.reader(before, delimiter=delimiter)
         writer = csv.writer(after, delimiter=delimiter, lineterminator="\n")
         writer.writerow(next(rows))

@@ -13,6 +13,7 @@ from typing import NamedTuple, Self
 from tallystick_gateway import limits
 from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
 from tallystick_gateway.routing.tally import Failure
+from tallystick_proto.backoff import Backoff
 
 
 class Evidence(Enum):
@@ -43,7 +44,7 @@ class _Pause(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Backoff:
+class Pacing:
     """The limits on one upstream's tests. Times are monotonic, and start at 0 or later.
 
     Attributes:
@@ -66,7 +67,8 @@ class Backoff:
     def doubled(self, cause: Cause, now: float, longest_s: float) -> Self:
         """Starts a cause's next pause."""
         last = self._pause(cause, now)
-        length_s = min(2 * last.length_s if last else limits.TEST_PAUSE_S, longest_s)
+        backoff = Backoff(limits.TEST_PAUSE_S, longest_s, bound_s=last.length_s if last else 0.0)
+        length_s = backoff.next_delay_s()
         return replace(self, pauses={**self.pauses, cause: _Pause(length_s, now + length_s)})
 
     def after_call(self, now: float, retry_after_s: float, *, is_billed: bool) -> Self:
