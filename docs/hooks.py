@@ -16,6 +16,7 @@ from typing import Any, Final
 import tallystick
 from tallystick.async_client import AsyncClient
 from tallystick.base.async_core import AsyncCore
+from tallystick.base.method_groups import groups_of
 from tallystick.profile_files import ProfileFiles
 from tallystick_cli.command_table import load, panels
 
@@ -77,12 +78,11 @@ def _relink(page: Path, files: list[Path]) -> str:
 
 
 def _client() -> Iterator[str]:
-    groups = vars(AsyncClient)["_groups"]
+    groups = groups_of(AsyncClient)
     filters = f"filters: ['!^_', '!^({'|'.join(groups)})$']"
     yield from _document("AsyncClient", f"{filters}, {_inherited_from(AsyncCore)}")
     yield from _document("Client", "members: false")
-    for name, group in sorted(groups.items()):
-        kind = vars(group)["_kind"]
+    for name, kind in sorted(groups.items()):
         yield f"## client.{name}\n\n::: {kind.__module__}.{kind.__name__}\n    options:"
         yield "      {show_root_heading: false, show_root_toc_entry: false, heading_level: 3,"
         yield "       inherited_members: true, merge_init_into_class: false}\n"

@@ -16,6 +16,7 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
 import tallystick
+from tallystick.base.method_groups import groups_of
 from tallystick.errors.base import BY_CODE
 from tallystick.profile import Profile
 from tallystick_bridge import metrics as relayer_metrics
@@ -197,8 +198,7 @@ def _exit_codes() -> Iterator[str]:
 
 def _methods() -> Iterator[str]:
     rows = []
-    for name, group in vars(tallystick.AsyncClient)["_groups"].items():
-        kind = vars(group)["_kind"]
+    for name, kind in groups_of(tallystick.AsyncClient).items():
         methods = ", ".join(f"`{each}`" for each in vars(kind) if not each.startswith("_"))
         rows.append((f"`client.{name}`", _summary(kind), methods))
     return _table(("Group", "Topic", "Methods"), rows)

@@ -13,16 +13,13 @@ tasks, so that concurrent calls are batched.
 
 from contextlib import suppress
 from types import TracebackType
-from typing import ClassVar, Self
+from typing import Self
 
 from tallystick import limits as bounds
 from tallystick.base.async_core import AsyncCore
-from tallystick.base.client_base import ClientCore
-from tallystick.base.connection import Connection
-from tallystick.base.method_groups import Group, replaced_methods
+from tallystick.base.method_groups import Group
 from tallystick.cross_ledger.bridges import Bridges
 from tallystick.errors import ConnectionFailed
-from tallystick.old_names import AsyncOldNames
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.audit_log import Trail
 from tallystick.resources.cards import Cards
@@ -49,7 +46,7 @@ from tallystick.resources.units import Units
 from tallystick.resources.zones import Zones
 
 
-class AsyncClient(AsyncOldNames, AsyncCore):
+class AsyncClient(AsyncCore):
     """An asyncio client for a Tallystick ledger."""
 
     accounts = Group(Accounts)
@@ -77,31 +74,6 @@ class AsyncClient(AsyncOldNames, AsyncCore):
     rules = Group(Rules)
     rows = Group(Rows)
     confirmed = Group(Confirmed)
-
-    _replaced: ClassVar[list[tuple[str, str, str]]] = []
-
-    def __init_subclass__(cls, **more: object) -> None:
-        """Records which legacy aliases, such as `transfer`, the subclass overrides."""
-        super().__init_subclass__(**more)
-        cls._replaced = replaced_methods(cls)
-
-    def _bind_connection(self, connection: Connection) -> Self:
-        """Binds the client to a connection, and applies a subclass's overrides of legacy method
-        aliases.
-        """
-        super()._bind_connection(connection)
-        if type(self).draft is not ClientCore.draft:
-            vars(connection)["draft"] = self.draft
-            connection.has_other_drafts = True
-        if type(self).signer is not ClientCore.signer:
-            connection.signers.choose = lambda: self.signer
-        if self._replaced:
-            # Use private copies of the groups, because an override may call `client.accounts`
-            # itself.
-            self._own = {name: each.make(connection) for name, each in self._groups.items()}
-            for group, method, name in self._replaced:
-                setattr(self._own[group], method, getattr(self, name))
-        return self
 
     async def __aenter__(self) -> Self:
         """Returns the client, after checking its address book's units if the ledger responds.

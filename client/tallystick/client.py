@@ -27,8 +27,9 @@ from tallystick.base.blocking_calls import (
     run_cleanup,
     start,
 )
+from tallystick.base.client_base import ClientCore
 from tallystick.base.connection import Connection
-from tallystick.blocking_groups import BlockingOldNames
+from tallystick.blocking_groups import BlockingGroups
 from tallystick.errors import ConnectionFailed
 from tallystick.transport.bulk_submit_stream import MessageOutcome, SubmitStream
 from tallystick.transport.fork_safety import running_loop
@@ -58,7 +59,7 @@ def _waits_for_core(
     return waiting
 
 
-class Client(BlockingOldNames, Blocking["AsyncClient"]):
+class Client(BlockingGroups, ClientCore, Blocking["AsyncClient"]):
     """A blocking client for a Tallystick ledger."""
 
     close = _waits_for_core(AsyncCore.close)

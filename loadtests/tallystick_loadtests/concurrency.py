@@ -179,9 +179,9 @@ async def set_up(directory: Path) -> Parties:
     """Registers the payer, the payee and the unit. The caller must close the client."""
     payer_key, payee_key = SigningKey(os.urandom(32)), SigningKey(os.urandom(32))
     async with AsyncClient.from_profile(directory) as operator:
-        payer = Signer(payer_key, (await operator.register_principal(payer_key)).id)
-        payee = Signer(payee_key, (await operator.register_principal(payee_key)).id)
-        unit = (await operator.create_unit("OUT-TOKEN", 0, payer.principal)).id
+        payer = Signer(payer_key, (await operator.principals.register(payer_key)).id)
+        payee = Signer(payee_key, (await operator.principals.register(payee_key)).id)
+        unit = (await operator.units.create("OUT-TOKEN", 0, payer.principal)).id
     return Parties(AsyncClient.from_profile(directory, key=payer), payer, payee, unit)
 
 

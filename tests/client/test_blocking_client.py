@@ -7,7 +7,6 @@ import signal
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 from unittest.mock import create_autospec
 
 import pytest
@@ -17,7 +16,7 @@ from tests.client.fake_node import FakeCluster
 from tallystick import AsyncClient, BlockingHold, Client, errors
 from tallystick.base import blocking_calls
 from tallystick.base.blocking_calls import _iterate_blocking
-from tallystick.base.lazy_groups import lazy_groups_of
+from tallystick.base.method_groups import groups_of
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.state_rows import AccountRow, HoldStatus
@@ -75,13 +74,13 @@ def test_every_public_method_has_a_blocking_equivalent() -> None:
     assert ours == {name for name in dir(Client) if not name.startswith("_")}
 
 
-LOADED = {name: group.load() for name, group in lazy_groups_of(Client).items()}
-GROUPS = [(group._kind, group._async_class) for group in LOADED.values()]
+GROUPS = [(getattr(Client, name), kind) for name, kind in groups_of(AsyncClient).items()]
 
 
-def test_sync_and_async_clients_have_the_same_method_groups() -> None:
-    ours = {name: group._kind for name, group in AsyncClient._groups.items()}
-    assert ours == {name: group._async_class for name, group in LOADED.items()}
+def test_each_blocking_group_wraps_the_async_group_of_its_name(shop: tuple[Market, Client]) -> None:
+    _, client = shop
+    for name, kind in groups_of(AsyncClient).items():
+        assert type(getattr(client, name)._async_object) is kind
 
 
 @pytest.mark.parametrize(("blocking_type", "async_type"), GROUPS)
@@ -126,7 +125,6 @@ def test_blocking_client_supports_core_payment_operations(shop: tuple[Market, Cl
     with pytest.raises(errors.InsufficientFunds):
         client.payments.transfer(market.payer_account, market.payee_account, 10**9)
     assert client.send(_transfer(market)).ok
-    assert client.accounts.balance(market.payer_account) == client.balance(market.payer_account)
     newest = next(client.history(market.payer_account))
     assert client.history.page(market.payer_account).records[0] == newest
     with client.stream() as stream:
@@ -140,7 +138,7 @@ def test_concurrent_threads_can_pay_through_one_client(shop: tuple[Market, Clien
     market, client = shop
     with ThreadPoolExecutor(16) as pool:
         calls = [
-            pool.submit(client.transfer, market.payer_account, market.payee_account, 1)
+            pool.submit(client.payments.transfer, market.payer_account, market.payee_account, 1)
             for _ in range(200)
         ]
         for call in calls:
@@ -172,40 +170,21 @@ def test_blocking_call_in_an_event_loop_recommends_async_client(
 
 
 def test_help_shows_method_signatures_and_docstrings() -> None:
-    shown = pydoc.plain(pydoc.render_doc(Client.transfer))
+    shown = pydoc.plain(pydoc.render_doc(Client.payments.transfer))
     assert "\ntransfer(self, debit_account: " in shown
     assert ", deadline_s: float | None = None) -> tallystick.results.Receipt\n" in shown
     assert "InsufficientFunds: The balance is too low, even including held funds.\n" in shown
     assert "-> collections.abc.Iterator" in pydoc.plain(pydoc.render_doc(Client.history))
 
 
-class Verbose(AsyncClient):
-    async def claims(self, *args: Any, **options: Any) -> Any:
-        return [*await super().claims(*args, **options), "and no more"]
-
-
-async def test_subclass_can_override_a_callable_method_group(
-    shop: tuple[Market, Client],
-) -> None:
-    market, _ = shop
-    async with Verbose(
-        market.cluster.endpoints,
-        market.cluster.genesis,
-        tls=None,
-        signer=market.payer,
-        surroundings=market.surroundings,
-    ) as client:
-        assert await client.claims() == ["and no more"]
-
-
 async def test_mocks_enforce_client_method_signatures() -> None:
     client = create_autospec(AsyncClient, instance=True)
-    client.transfer.return_value = client.cards.return_value = 1
-    assert await client.transfer("mine", "theirs", 5) == await client.cards(owner="shop") == 1
+    client.payments.transfer.return_value = 1
+    assert await client.payments.transfer("mine", "theirs", 5) == 1
     await client.accounts.open("usd")
     await client.cards.end("card")
     with pytest.raises(TypeError):
-        client.transfer("mine", "theirs")
+        await client.payments.transfer("mine", "theirs")
 
 
 def _transfer(market: Market) -> Transfer:

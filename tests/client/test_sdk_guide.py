@@ -20,6 +20,7 @@ from tests.client.resources.sellers import CardSeller, small_card
 from tests.manual import section
 
 from tallystick import AsyncClient, Customer, errors
+from tallystick.base.method_groups import groups_of
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.prices.errors import PriceError
 from tallystick.profile import write_profile
@@ -197,8 +198,8 @@ def test_the_table_of_methods_is_complete(page: str) -> None:
     rows = re.findall(r"^\| `client\.(\w+)` \| [^|]+ \| ([^|]+) \|$", page, re.MULTILINE)
     listed = {name: re.findall(r"`(\w+)`", methods) for name, methods in rows}
     assert listed == {
-        name: [each for each in vars(group._kind) if not each.startswith("_")]
-        for name, group in AsyncClient._groups.items()
+        name: [each for each in vars(kind) if not each.startswith("_")]
+        for name, kind in groups_of(AsyncClient).items()
     }
 
 

@@ -46,7 +46,7 @@ async def main():
         except ts.InvalidEnvelope:
             pass
         try:
-            await client.transfer("ann.eur", "ben.eur", 10**20)
+            await client.payments.transfer("ann.eur", "ben.eur", 10**20)
         except ts.InsufficientFunds:
             pass
         assert [each async for each in client.history("ann.eur")]
@@ -68,11 +68,10 @@ with patch.object(ts.Client, "holds") as holds:
     assert ts.Client.from_profile().holds is holds
 with patch("tallystick.Client.payments.transfer", return_value=7):
     assert ts.Client.from_profile().payments.transfer() == 7
-    ts.Client.transfer
 with patch.object(Accounts, "balance"):
     ts.Client.accounts
 with ts.Client.from_profile(key="ann") as client:  # no mock has outlived its block
-    assert client.transfer("ann.eur", "ben.eur", 1).ok
+    assert client.payments.transfer("ann.eur", "ben.eur", 1).ok
     assert client.accounts.balance("ann.eur") > 0
     assert client.holds is client.holds and type(client.holds) is ts.Client.holds
 
@@ -80,15 +79,15 @@ with patch("tallystick.profile.load_profile", wraps=ts.profile.load_profile) as 
     assert ts.Client.from_profile() and load.called
 
 mock = create_autospec(ts.Client, instance=True)
-mock.holds.capture("hold", 1), mock.cards(owner="shop"), mock.cards.end("card"), mock.balance("a")
-for wrong in (mock.holds.capture, mock.balance, lambda: mock.cards(seller="shop")):
+mock.holds.capture("hold", 1), mock.cards.end("card")
+for wrong in (mock.holds.capture, mock.accounts.balance, lambda: mock.cards.end(seller="shop")):
     try:
         wrong()
     except TypeError:
         continue
     raise AssertionError(wrong)
 """
-SUBCLASS_AND_THREADS = """
+THREADS = """
 import itertools, threading, time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -100,18 +99,11 @@ class SlowImports:
             self.threads.append(threading.get_ident())
             time.sleep(0.002)
 
-class Verbose(ts.Client):
-    def claims(self):
-        return [*super().claims(), "no more"]
-
-with Verbose.from_profile(key="ann") as client, ThreadPoolExecutor(12) as threads:
-    assert client.claims() == client.claims() == ["no more"]
+with ts.Client.from_profile(key="ann") as client, ThreadPoolExecutor(12) as threads:
     names = ["holds", "bridges", "price_lists", "cards"] * 3
     sys.meta_path.insert(0, SlowImports())
     assert len({*threads.map(lambda name: getattr(client, name), names)}) == 4
     assert len([*itertools.groupby(SlowImports.threads)]) <= 4  # one group after another
-assert ts.client.AsyncClient is ts.AsyncClient
-assert ts.profile.load_profile().endpoints and ts.client.BlockingHold is ts.BlockingHold
 """
 
 
@@ -160,8 +152,8 @@ def test_mocks_find_the_groups_before_their_first_use(run):
 
 
 @pytest.mark.extended
-def test_subclasses_and_threads_can_be_the_first_to_use_a_group(run):
-    run(SUBCLASS_AND_THREADS)
+def test_threads_can_be_the_first_to_use_a_group(run):
+    run(THREADS)
 
 
 @pytest.mark.extended

@@ -114,7 +114,7 @@ FOLDER_LAYERS: Final = {
     "tallystick": """
         limits environment errors results texts prices keys profile_files profile profile_fast_path
         building off_ledger transport
-        reading base holding resources cross_ledger x402 old_names async_client blocking_groups
+        reading base holding resources cross_ledger x402 async_client blocking_groups
         client renewals statements marketplace cli _pyinstaller
     """,
     "tallystick.statements": """

@@ -23,7 +23,6 @@ from functools import cache, wraps
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, get_args
 
-from tallystick.base.method_groups import RemembersMethods, set_method_names
 from tallystick.reading.pagination import Paged
 from tallystick.transport import gevent_threads
 from tallystick.transport.background_tasks import BackgroundTasks
@@ -126,15 +125,18 @@ def run_cleanup(
     return None
 
 
-class Blocking(RemembersMethods, Generic[_Async_co]):
+class Blocking(Generic[_Async_co]):
     """Base class for blocking wrappers around async objects."""
 
     def __init__(self, async_object: _Async_co) -> None:
         self._async_object = async_object
 
     def __init_subclass__(cls, **more: object) -> None:
+        """Names each wrapper after the blocking class, instead of the async one."""
         super().__init_subclass__(**more)
-        set_method_names(cls)
+        for name, method in vars(cls).items():
+            if inspect.isfunction(method) and hasattr(method, "__wrapped__"):
+                method.__name__, method.__qualname__ = name, f"{cls.__qualname__}.{name}"
 
 
 def blocking(

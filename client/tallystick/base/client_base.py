@@ -2,11 +2,10 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import ClassVar, Self
+from typing import Self
 
 from tallystick import limits
 from tallystick.base.connection import Connection
-from tallystick.base.method_groups import Group, prepare_groups
 from tallystick.building.draft import Draft
 from tallystick.environment import MACHINE, Environment
 from tallystick.errors import ConfigurationError
@@ -27,8 +26,6 @@ from tallystick_ledger.signing.keys import SigningKey
 
 class ClientCore:
     """The configuration and local operations shared by both clients."""
-
-    _groups: ClassVar[dict[str, Group[object]]] = {}
 
     def __init__(
         self,
@@ -102,18 +99,8 @@ class ClientCore:
             )
         )
 
-    def __init_subclass__(cls, **more: object) -> None:
-        """Registers the method groups, such as `accounts`, that the subclass declares."""
-        super().__init_subclass__(**more)
-        cls._groups = cls._groups | prepare_groups(cls)
-
     def _bind_connection(self, connection: Connection) -> Self:
-        """Binds the client and its method groups to a connection."""
         self._connection = connection
-        self._own = {name: each.make(connection) for name, each in self._groups.items()}
-        for name, each in self._groups.items():
-            if each.is_of(self):
-                vars(self).setdefault(name, self._own[name])
         return self
 
     @classmethod
@@ -154,9 +141,6 @@ class ClientCore:
             signer: Signer | None = key
         else:
             signer = settings.read_signer(None if key is None else find_key(key, profile))
-        # The constructor of an existing subclass may not accept these arguments.
-        options = {"batch_captures": batch_captures, "batch_holds": batch_holds}
-        batching = {name: True for name, is_on in options.items() if is_on}
         return cls(
             settings.endpoints,
             ledger,
@@ -169,7 +153,8 @@ class ClientCore:
             address_book=Path() if file is None else file.parent,
             members=members_path(file, ledger),
             surroundings=surroundings,
-            **batching,
+            batch_captures=batch_captures,
+            batch_holds=batch_holds,
         )
 
     @property
@@ -206,7 +191,7 @@ class ClientCore:
         Raises:
             ConfigurationError: The client has no signer.
         """
-        return self._connection.signers.own
+        return self._connection.signers.default
 
     @property
     def principal(self) -> PrincipalId:
@@ -252,8 +237,7 @@ class ClientCore:
         Raises:
             ConfigurationError: No signer is available.
         """
-        # Call through the class: the instance attribute may be a subclass's override.
-        draft = Connection.draft(self._connection, signer, valid_for_s)
+        draft = self._connection.draft(signer, valid_for_s)
         self._connection.signers.pin(draft.signer.key)
         return draft
 

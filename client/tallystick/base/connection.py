@@ -88,9 +88,9 @@ class Connection:
     `genesis` is set only if the client was given it. `ids` resolves hex IDs and address book names.
     `ledger_time` is a copy of `environment` whose clock is ledger time. `valid_for_s` is the
     lifetime of new envelopes, and `attempt_timeout_s` the wait before trying another node.
-    `members` tracks current and past membership. `has_other_drafts` is whether a client subclass
-    overrides `draft`. `shared_kinds` are the kinds of record whose calls may share an envelope.
-    `loop` owns the sockets and queues, and `loop_state` is dropped when that loop changes.
+    `members` tracks current and past membership. `shared_kinds` are the kinds of record whose calls
+    may share an envelope. `loop` owns the sockets and queues, and `loop_state` is dropped when that
+    loop changes.
 
     Clients, method groups, streams and pending calls refer to the connection, but sockets and
     idle timers do not. So the sockets can be closed when the connection is garbage.
@@ -126,7 +126,6 @@ class Connection:
         self.read_deadline_s = read_deadline_s
         self.shared_kinds = shared_kinds
         self.card_cache = CardCache()
-        self.has_other_drafts = False
         self.background_tasks = BackgroundTasks()
         self.members = MembershipTracker(genesis, pool, environment, members)
         self.decisions = DecisionVerifier(self.members)
@@ -354,7 +353,7 @@ class Connection:
     def shared_draft(self, signer: Signer) -> Draft:
         """Returns the draft of an envelope that several calls share."""
         self.members.refresh_if_due(self.background_tasks)
-        return self.draft(signer, None)  # a client subclass may have replaced this method
+        return self.draft(signer)
 
     def parse_envelope(
         self,
@@ -383,8 +382,6 @@ class Connection:
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
         """Submits one record in its own envelope. This is the fast path of `make`."""
-        if self.has_other_drafts:
-            return (await self.make(methodcaller("add", record), signer, deadline_s))[1]
         who = self.signers.get(signer)
         unsigned = unsigned_fast_path(
             record, self.ledger_id, who, self.valid_for_s, self.ledger_time

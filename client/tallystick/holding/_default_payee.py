@@ -31,7 +31,7 @@ class DefaultPayee:
     async def find(self, payer: Signer | None, account: AccountId, time: TimeLeft) -> Signer | None:
         """Returns the default signer if another principal places this hold for it."""
         try:
-            default = self._connection.signers.own
+            default = self._connection.signers.default
         except ConfigurationError:
             return None
         if not isinstance(payer, Signer) or payer.principal == default.principal:

@@ -41,24 +41,19 @@ class SinglePlacement:
     def __init__(self, request: Request, time: TimeLeft) -> None:
         self._request = request
         self.time = time
-        self._custom_draft: Draft | None = None
 
     def send(self) -> None:
         request, connection = self._request, self._request.connection
         record, timeout_s = request.dated_record(), self.time.left_s
-        if connection.has_other_drafts:
-            draft = self._custom_draft = connection.draft(request.signer, request.valid_for_s)
-            hold, envelope = draft.add_creating(record.to_record()), draft.unsigned()
-        else:
-            signer, valid_for_s = connection.signers.get(request.signer), request.valid_for_s
-            if valid_for_s is None:
-                valid_for_s = connection.valid_for_s
-            if timeout_s is None:
-                timeout_s = valid_for_s + limits.DECISION_MARGIN_S
-            envelope = unsigned_fast_path(
-                record, connection.ledger_id, signer, valid_for_s, connection.ledger_time
-            )
-            hold = object_id(connection.ledger_id, signer.principal, envelope.envelope_id, 0)
+        signer, valid_for_s = connection.signers.get(request.signer), request.valid_for_s
+        if valid_for_s is None:
+            valid_for_s = connection.valid_for_s
+        if timeout_s is None:
+            timeout_s = valid_for_s + limits.DECISION_MARGIN_S
+        envelope = unsigned_fast_path(
+            record, connection.ledger_id, signer, valid_for_s, connection.ledger_time
+        )
+        hold = object_id(connection.ledger_id, signer.principal, envelope.envelope_id, 0)
         self.hold = HoldId(hold)
         if request.note_id is not None:
             request.note_id(self.hold)
@@ -71,7 +66,7 @@ class SinglePlacement:
 
     def draft(self) -> Draft:
         request = self._request
-        return self._custom_draft or request.connection.draft_like(request.record, request.signer)
+        return request.connection.draft_like(request.record, request.signer)
 
     def withdraw(self) -> bool:
         """Returns whether the hold was never sent, and will not be."""

@@ -2,7 +2,6 @@
 
 import time
 from collections import OrderedDict
-from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from tallystick import limits
@@ -11,9 +10,6 @@ from tallystick.keys.keyfile import Signer
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, PrincipalId, PublicKey, operator_principal
 from tallystick_ledger.signing.keys import SigningKey
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 class Signers:
@@ -24,7 +20,6 @@ class Signers:
 
     Attributes:
         read_principal: The read key's principal, if known.
-        choose: An optional callback that overrides the default signer.
     """
 
     def __init__(
@@ -50,20 +45,10 @@ class Signers:
         self._latest: Signer | None = None
         self._read_key = read_key.key if isinstance(read_key, Signer) else read_key
         self.read_principal = read_key.principal if isinstance(read_key, Signer) else None
-        self.choose: Callable[[], Signer] | None = None
         self._default = None if signer is None else self.get(signer)
 
     @property
     def default(self) -> Signer:
-        """The default signer, or the signer that a client subclass chooses instead.
-
-        Raises:
-            ConfigurationError: The client has no signer.
-        """
-        return self.own if self.choose is None else self.choose()
-
-    @property
-    def own(self) -> Signer:
         """The client's configured signer, updated after a key rotation.
 
         Raises:

@@ -19,11 +19,10 @@ from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Protocol, cast
+from typing import Final, Protocol
 
 from tallystick import limits
 from tallystick.building.draft import Draft, Encodable
-from tallystick.building.encoded_records import record_at
 from tallystick.building.envelopes import Unsigned
 from tallystick.environment import Environment
 from tallystick.errors import OutcomeUnknown, RecordRefused
@@ -66,10 +65,7 @@ class PendingRecord:
         self._waiter: asyncio.Future[Receipt] | None = None
 
     def add_to(self, draft: Draft) -> None:
-        if type(draft) is Draft:
-            index = draft.add_encoded(self.encoded)
-        else:  # a subclass may override `add`
-            index = draft.add(cast("Encodable", record_at(self.encoded, 0)))
+        index = draft.add_encoded(self.encoded)
         self.indexes = range(index, draft.record_count)
         self.valid_until_ns = draft.valid_until_ns
 
@@ -190,7 +186,7 @@ class EnvelopeBatcher:
         while (count := len(queue.waiting) - keep_count) > 0:
             try:
                 draft = queue.new_draft(queue.signer)
-            except Exception as error:  # noqa: BLE001 - a subclass's `draft` can raise anything
+            except Exception as error:  # noqa: BLE001 - a program's own clock can raise anything
                 queue.waiting.popleft().complete(error)
                 continue
             if batch := _fill(draft, queue.waiting, min(count, limits.MAX_CAPTURES_PER_ENVELOPE)):

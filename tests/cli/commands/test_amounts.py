@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 
-from tallystick.blocking_groups import BlockingPayments, BlockingProofs
+from tallystick import Client
 from tallystick.errors import ConnectionFailed, CorrectionTooLate
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_cli.command_table import entries, load
@@ -72,10 +72,10 @@ def test_leaders_refusal_of_a_refund_is_final_if_the_payment_is_proved_old(
         CorrectionTooLate(Code.CORRECTION_TOO_LATE, 0, 0, Mock(sequence=0, record_count=1)),
         Mock(envelope_id=bytes(16), envelope=bytes(1)),
     )
-    monkeypatch.setattr(BlockingPayments, "refund", Mock(side_effect=refusal))
+    monkeypatch.setattr(Client.payments, "refund", Mock(side_effect=refusal))
     old, recent = (Mock(timestamp_ns=time.time_ns() - x * 86_400 * 10**9) for x in (92, 1))
     for proof, code in ((old, 3), (recent, 4), (ConnectionFailed("Nobody signed."), 4)):
-        monkeypatch.setattr(BlockingProofs, "receipt", Mock(side_effect=[proof]))
+        monkeypatch.setattr(Client.proofs, "receipt", Mock(side_effect=[proof]))
         ran = run("refund", paid, "5 USD")
         assert (ran.exit_code, "resolve()" in ran.err) == (code, code == 4), ran.err
 

@@ -29,7 +29,9 @@ pytestmark = in_memory
 def reserve(market, provider):
     keys = {"signer": market.payer, "payee": market.payee}
     accounts = market.payer_account, market.payee_account
-    return lambda client=provider, **options: client.reserve(*accounts, 100, **keys, **options)
+    return lambda client=provider, **options: client.holds.reserve(
+        *accounts, 100, **keys, **options
+    )
 
 
 def result_of(function, *arguments):
@@ -275,21 +277,6 @@ async def test_an_invalid_source_is_refused_at_once(card, reserve):
     async with reserve(terms=card.terms("m-small")) as hold:
         with pytest.raises(ts.InvalidArgument, match="source"):
             await hold.observe_usage("input=1", source=99)
-
-
-async def test_a_subclass_of_draft_sees_the_records(market, provider, card, reserve):
-    class Audited(ts.Draft):
-        def add(self, record):
-            seen.append(type(record))
-            return super().add(record)
-
-    seen = []
-    provider._connection.draft = lambda signer, _: Audited(
-        provider.ledger_id, signer, 60, market.surroundings
-    )
-    async with reserve(terms=card.terms("m-small")) as hold:
-        await hold.observe_usage("input=1")
-    assert seen == [ts.Reserve, ts.Capture]
 
 
 async def test_caches_do_not_confuse_terms(card):

@@ -136,7 +136,7 @@ async def test_a_gateway_needs_no_more_than_a_spend_and_a_meter_key(market: Mark
     await market.client.keys.add(meter, Scope.METER, signer=market.payee)
     gateway = market.new_client(Signer(spend, market.payer.principal))
     async with gateway:
-        reservation = gateway.reserve(
+        reservation = gateway.holds.reserve(
             market.payer_account,
             market.payee_account,
             1_000,
@@ -308,13 +308,13 @@ async def test_lost_extension_response_does_not_stop_the_stream(
 
 async def test_payee_without_payer_key_requests_extensions_by_callback(market: Market) -> None:
     payer = market.client
-    pinned = await payer.reserve(market.payer_account, market.payee_account, 100)
+    pinned = await payer.holds.reserve(market.payer_account, market.payee_account, 100)
     asked: list[int] = []
 
     async def ask(hold: HoldId, amount: int) -> None:
         asked.append(amount)
         if len(asked) < 3:  # later calls return without extending
-            await payer.extend(hold, amount)
+            await payer.holds.extend(hold, amount)
 
     sizing = _sizing(market)
     async with market.new_client(market.payee) as payee:
@@ -345,7 +345,7 @@ async def test_payer_without_payee_key_extends_but_does_not_capture(market: Mark
 async def test_blocking_client_supports_observe(market: Market) -> None:
     def ask(hold: HoldId, amount: int) -> None:
         with _blocking(market, market.payer) as payer:
-            payer.extend(hold, amount)
+            payer.holds.extend(hold, amount)
 
     def fail_after(hold: BlockingHold, amount: int) -> None:
         hold.observe(amount)
@@ -353,7 +353,7 @@ async def test_blocking_client_supports_observe(market: Market) -> None:
 
     def work() -> tuple[HoldId, HoldId]:
         with _blocking(market, market.payer) as payer, _blocking(market, market.payee) as payee:
-            with payer.reserve(
+            with payer.holds.reserve(
                 market.payer_account,
                 market.payee_account,
                 1_000,
@@ -362,7 +362,7 @@ async def test_blocking_client_supports_observe(market: Market) -> None:
             ) as hold:
                 hold.observe(130)
                 assert (hold.observed, hold.room, hold.is_cut) == (130, 20, False)
-            pinned = payer.reserve(market.payer_account, market.payee_account, 10)
+            pinned = payer.holds.reserve(market.payer_account, market.payee_account, 10)
             sizing = _sizing(market)
             served = payee.holds.serve(pinned.id, 99, sizing=sizing, ask_payer=ask)
             with pytest.raises(UpstreamError), served:

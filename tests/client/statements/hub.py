@@ -27,10 +27,10 @@ class Hub:
         self.payer, self.account = book.account("till"), book.account("shop")
         self.unit = book.unit("USD")
         self.fees = hub.accounts.open(self.unit).id
-        self.model = provider.register_name(NameKind.MODEL, "m-small").id
-        self.meters = {name: provider.register_name(NameKind.METER, name).id for name in PRICES}
-        self.fee_model = hub.register_name(NameKind.MODEL, FEE_MODEL).id
-        self.fee_meter = hub.register_name(NameKind.METER, FEE_METER).id
+        self.model = provider.names.register(NameKind.MODEL, "m-small").id
+        self.meters = {name: provider.names.register(NameKind.METER, name).id for name in PRICES}
+        self.fee_model = hub.names.register(NameKind.MODEL, FEE_MODEL).id
+        self.fee_meter = hub.names.register(NameKind.METER, FEE_METER).id
 
     def publish(self, notice_s=0.01):
         lines = [

@@ -290,7 +290,7 @@ def test_the_hubs_own_counts_and_failures_are_explained_but_still_fail(hub, run)
 
 
 def test_a_cheap_models_hold_does_not_pay_for_an_expensive_model(hub, run):
-    large = hub.provider.register_name(NameKind.MODEL, "m-large").id
+    large = hub.provider.names.register(NameKind.MODEL, "m-large").id
     lines = [
         Price(NO_CARD, model, hub.meters[name], price * factor * 10**6)
         for model, factor in ((hub.model, 1), (large, 10))

@@ -117,8 +117,8 @@ class SubmitMachine(RuleBasedStateMachine):
     async def _populate(self) -> None:
         operator = self.make_client(AsyncClient, OPERATOR)
         keys = SigningKey(b"\x31" * 32), SigningKey(b"\x32" * 32)
-        payer, payee = [Signer(key, (await operator.register_principal(key)).id) for key in keys]
-        unit = (await operator.create_unit("TOKEN", 3, payer.principal)).id
+        payer, payee = [Signer(key, (await operator.principals.register(key)).id) for key in keys]
+        unit = (await operator.units.create("TOKEN", 3, payer.principal)).id
         self.client = self.make_client(self.client_type, payer)
         self.accounts = [
             AccountId((await self.client.accounts.open(unit, signer=signer)).id)

@@ -36,7 +36,9 @@ async def test_each_customer_has_its_balance_and_type(ledger_web, seller, monkey
         market.unit, teams["debtor"].id, 3_000, signer=market.payer
     )
     owner = await seller.service.owner(teams["debtor"])
-    await market.client.transfer(teams["debtor"].id, market.payee_account, 180, signer=owner)
+    await market.client.payments.transfer(
+        teams["debtor"].id, market.payee_account, 180, signer=owner
+    )
     for name, days, ratio in (
         ("debtor", 14, "1"),
         ("trying", 14, "1"),
@@ -84,7 +86,7 @@ async def test_a_debit_without_a_float_and_a_customers_gift_are_not_invoiced(led
     await seller.service.withdraw(giver, "chargeback", "bank", 2_000)
     for payer, payee, amount in ((giver, taker.id, 500), (taker, market.payee_account, 400)):
         owner = await seller.service.owner(payer)
-        await market.client.transfer(payer.id, payee, amount, signer=owner)
+        await market.client.payments.transfer(payer.id, payee, amount, signer=owner)
     books = await download(staff, "/books.csv", "closing_balance", "to_invoice")
     assert (books["giver"], books["taker"]) == (["6.50", "7.00"], ["0.10", "0.00"])
 
@@ -94,9 +96,9 @@ async def test_a_row_whose_movements_cancel_is_listed_if_it_has_an_invoice(ledge
     (team, _), _ = await seller.team(money=0), await seller.team("idle", 0)
     savings = (await market.client.accounts.open(market.unit)).id
     await market.client.units.issue(market.unit, savings, 500)
-    await market.client.transfer(savings, team.id, 500)
+    await market.client.payments.transfer(savings, team.id, 500)
     owner = await seller.service.owner(team)
-    await market.client.transfer(team.id, market.payee_account, 500, signer=owner)
+    await market.client.payments.transfer(team.id, market.payee_account, 500, signer=owner)
     books = await download(staff, "/books.csv", "to_invoice")
     assert (books.get("acme"), books.get("idle")) == (["0.50"], None)
 
