@@ -48,7 +48,7 @@ from tallystick_node.admin.key_backup import restore_missing_files
 from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import AlreadyInitialisedError, ConfigError, RecoveryRefusedError
-from tallystick_node.peers.grpc_streams import open_peer_channel
+from tallystick_node.peers.grpc_channels import open_peer_channel
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     INCARNATION_BYTES,
@@ -288,6 +288,4 @@ async def _send_request(identity: NodeIdentity, peer: int, address: str, request
             why = error.details() or error.code().name
             if error.code() is grpc.StatusCode.FAILED_PRECONDITION:
                 raise RecoveryRefusedError(f"node {peer} rejected the recovery: {why}") from error
-            if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-                why = "its release is too old to support recovery"
             raise PeerUnreachableError(why) from error

@@ -448,7 +448,7 @@ class Node:
                 nodes=lambda: self.membership.table,
             ),
             RowService(*common),
-            HistoryService(*common, history=self.history_reads, watches=self.watches),
+            HistoryService(*common, history=self.history_reads),
             IdempotencyService(*common, lookups=self.lookup_pool),
             ChangesService(
                 *common, history=self.history_reads, watches=self.watches, restorations=restorations

@@ -34,10 +34,8 @@ KEEPALIVE_MS: Final = 10_000
 KEEPALIVE_TIMEOUT_MS: Final = 5_000
 # Timeout for the TLS and HTTP/2 handshakes, and so for any non-peer's connection.
 PEER_HANDSHAKE_TIMEOUT_MS: Final = 5_000
-# A peer opens one stream per connection, but earlier ones may not have closed yet.
+# A peer makes one call at a time on a connection, but earlier ones may not have closed yet.
 MAX_PEER_STREAMS: Final = 4
-# Timeout for the reply to a direct connection's preface, which older nodes may ignore.
-LINK_ANSWER_S: Final = 2.0
 # Also try a peer's next address if the current one has not responded in this time.
 NEXT_ADDRESS_S: Final = 0.25
 # The listen backlog, mostly filled by silent connections. The OS may cap it.
@@ -47,8 +45,8 @@ CONNECTIONS_AT_ONCE: Final = 16
 # Peer port connections that have sent nothing yet. Beyond this, the oldest is closed. A real peer
 # sends its first bytes immediately.
 MAX_SILENT_PEERS: Final = 128
-# Peer port connections without a direct connection's proof, per `PEER_HANDSHAKE_TIMEOUT_MS`:
-# unknown hosts, repairs and older nodes (two each). One host can use half.
+# Peer port connections without a valid proof, per `PEER_HANDSHAKE_TIMEOUT_MS`: unknown hosts,
+# repairs, and nodes with unknown keys (two for each dial). One host can use half.
 MAX_UNPROVEN_PEER_CONNECTIONS: Final = 64
 # Direct connections that one peer may open per `PEER_HANDSHAKE_TIMEOUT_MS`. It needs two per dial.
 # All handshakes share one thread, which this many occupy for 0.1 s.

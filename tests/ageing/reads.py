@@ -52,7 +52,7 @@ class LogReads:
             for each in rng.sample(own, min(_SAMPLE_SIZE, len(own))):
                 remember("GetReceipt", self._receipt, account, each.sequence)
                 remember("GetLabels", self._labels, account, each.sequence)
-            remember("ListRecords, Watch", self._record, account, rng.choice(records))
+            remember("ListRecords, WatchChanges", self._record, account, rng.choice(records))
         # One envelope of each key, because any of them may be pruned.
         for each in {x.envelope.header.signer: x for x in rng.sample(new, len(new))}.values():
             remember("GetEnvelope", self._envelope, each)
@@ -78,12 +78,12 @@ class LogReads:
         period = {"since_ns": record.timestamp_ns, "until_ns": record.timestamp_ns + 1}
         query = {"account": account, "filter": period, "with_conts": True}
         page = self._ledger.rpc("ListRecords", **query)
-        watched = self._ledger.rpc("Watch", **query, from_sequence=record.sequence)
-        assert page.records == watched.records != b""
+        assert page.records
         start = self._ledger.rpc("GetPosition", at_ns=record.timestamp_ns).next_sequence
         query |= {"accounts": query.pop("account"), "from_sequence": min(start, record.sequence)}
         for name in ("ListChanges", "WatchChanges"):
-            assert self._ledger.rpc(name, **query).records == page.records
+            watched = self._ledger.rpc(name, **query)
+            assert watched.records == page.records
         return page.records, page.effects, page.conts, watched.effects, watched.conts
 
     def _receipt(self, account: bytes, sequence: int):

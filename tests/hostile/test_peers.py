@@ -5,17 +5,18 @@ import os
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from types import SimpleNamespace
 
-import grpc
 import pytest
-from grpc import aio
 from tests.cluster.nodes import until
 from tests.hostile.arena import Arena, report
-from tests.hostile.peers import credentials_of, hello_of, peer_channel
+from tests.hostile.peers import credentials_of, hello_of
+from tests.node.links import Caller
 from tests.tiers import first_in_ci
 
 from tallystick_admin import pki
-from tallystick_node.peers.wire import BULK, CONTROL, REFUSAL_KEY, SERVICE, Hello
+from tallystick_ledger.signing.peer_handshake import PREFACE, PROOF_BYTES
+from tallystick_node.peers.wire import Hello
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -38,42 +39,23 @@ async def send(
     *,
     credentials: pki.NodeCredentials | None,
     hello: Hello | None,
-    lane: str = CONTROL,
-) -> tuple[grpc.StatusCode, str]:
-    """Opens a stream to a peer port and returns its final status and refusal, if any.
+    lane: bytes = b"C",
+) -> str:
+    """Opens a stream to a peer port and returns its refusal, or else the name of its error.
 
     The real peer reconnects as soon as it is displaced, and may displace this stream before its
-    frames are read. The frames are then resent. They are also resent if gRPC's client lost the
-    response to a concurrent write failure (grpc/grpc#36066).
+    frames are read. The frames are then resent. The stream starts with a proof that the node cannot
+    verify, which leaves the decision to the certificate.
     """
+    address = next(each.peer for each in arena.nodes.layout.nodes if each.raft_id == target)
+    proofs = SimpleNamespace(create_proof=lambda _: PREFACE.ljust(PROOF_BYTES, b"x"))
+    caller = Caller(arena.ca_pem, credentials, arena.nodes.layout.directory, proofs)
     for _ in range(_PUSHED_ASIDE_TIMES):
-        await asyncio.sleep(0.2)  # the peer port limits each host's rate of gRPC connections
-        told = await _send_once(arena, target, frames, credentials, hello, lane)
-        if told[0] not in (grpc.StatusCode.ABORTED, grpc.StatusCode.INTERNAL):
+        await asyncio.sleep(0.2)  # the peer port limits each host's rate of such connections
+        told = await caller.refusal(target, address, lane, hello, frames)
+        if told not in ("ConnectionResetError", "BrokenPipeError"):
             break
     return told
-
-
-async def _send_once(
-    arena: Arena,
-    target: int,
-    frames: list[bytes],
-    credentials: pki.NodeCredentials | None,
-    hello: Hello | None,
-    lane: str,
-) -> tuple[grpc.StatusCode, str]:
-    async with peer_channel(arena, target, as_node=credentials) as through:
-        call: aio.StreamUnaryCall[bytes, bytes] = through.stream_unary(f"/{SERVICE}/{lane}")(
-            metadata=hello.metadata() if hello else (), timeout=10
-        )
-        try:
-            for each in frames:
-                await call.write(each)
-            await call
-        except (aio.AioRpcError, asyncio.InvalidStateError):
-            pass
-        trailing = dict(await call.trailing_metadata() or ())
-        return await call.code(), str(trailing.get(REFUSAL_KEY, ""))
 
 
 @pytest.fixture
@@ -104,14 +86,14 @@ async def test_peer_certificate_from_untrusted_ca_is_rejected(
     foreign = pki.issue_node_certificate(
         pki.make_ca(now_ns=time.time_ns()), leader, now_ns=time.time_ns()
     )
-    code, _ = await send(
+    told = await send(
         arena,
         target,
         [frame(kind, leader, target, term + 5)],
         credentials=foreign,
         hello=hello_of(arena, leader),
     )
-    assert code == grpc.StatusCode.UNAVAILABLE
+    assert told == "SSLError"
     assert arena.nodes.must_say(target).term == term
     assert arena.nodes.must_say(other).term == term
 
@@ -120,10 +102,10 @@ async def test_peer_without_certificate_is_rejected(
     arena: Arena, places: tuple[int, int, int]
 ) -> None:
     leader, target, _ = places
-    code, _ = await send(
+    told = await send(
         arena, target, [os.urandom(500)], credentials=None, hello=hello_of(arena, leader)
     )
-    assert code == grpc.StatusCode.UNAVAILABLE
+    assert told == "SSLError"
 
 
 async def test_peer_id_not_matching_certificate_is_rejected(
@@ -133,7 +115,7 @@ async def test_peer_id_not_matching_certificate_is_rejected(
     said = replace(hello_of(arena, other), raft_id=leader)
     for hello in (hello_of(arena, leader), said, None):
         told = await send(arena, target, [], credentials=credentials_of(arena, other), hello=hello)
-        assert told == (grpc.StatusCode.FAILED_PRECONDITION, "wrong_node")
+        assert told == "wrong_node"
 
 
 async def test_peer_with_wrong_incarnation_or_ledger_is_rejected(
@@ -146,7 +128,7 @@ async def test_peer_with_wrong_incarnation_or_ledger_is_rejected(
         (replace(true, ledger_id=os.urandom(32)), "wrong_ledger"),
     ):
         told = await send(arena, target, [], credentials=credentials_of(arena, other), hello=hello)
-        assert told == (grpc.StatusCode.FAILED_PRECONDITION, refusal)
+        assert told == refusal
 
 
 @pytest.mark.parametrize(
@@ -158,7 +140,7 @@ async def test_peer_impersonating_leader_is_rejected(
     """Worst case: node 3 is compromised and claims to be the leader of a later term."""
     leader, target, other = places
     term = arena.nodes.must_say(target).term
-    for lane in (BULK, CONTROL):
+    for lane in (b"B", b"C"):
         told = await send(
             arena,
             target,
@@ -167,7 +149,7 @@ async def test_peer_impersonating_leader_is_rejected(
             hello=hello_of(arena, other),
             lane=lane,
         )
-        assert told == (grpc.StatusCode.FAILED_PRECONDITION, "bad_frame")
+        assert told == "bad_frame"
     assert arena.nodes.must_say(target).term == term
 
 
@@ -185,7 +167,7 @@ async def test_forbidden_message_type_from_peer_is_rejected(
             credentials=credentials_of(arena, other),
             hello=hello_of(arena, other),
         )
-        assert told == (grpc.StatusCode.FAILED_PRECONDITION, "bad_frame"), kind
+        assert told == "bad_frame", kind
 
 
 @pytest.mark.extended
@@ -193,7 +175,7 @@ async def test_random_bytes_from_authenticated_peer_are_rejected(
     arena: Arena, places: tuple[int, int, int]
 ) -> None:
     leader, target, other = places
-    for size in (0, 1, 79, 80, 81, 5_000, 1_000_000):
+    for size in (1, 79, 80, 81, 5_000, 1_000_000):
         for to in (leader, target):
             told = await send(
                 arena,
@@ -201,7 +183,7 @@ async def test_random_bytes_from_authenticated_peer_are_rejected(
                 [os.urandom(size)],
                 credentials=credentials_of(arena, other),
                 hello=hello_of(arena, other),
-                lane=BULK,
+                lane=b"B",
             )
-            assert told == (grpc.StatusCode.FAILED_PRECONDITION, "bad_frame"), size
-    report("noise from a real peer", ["seven sizes to two nodes, each refused: bad_frame"])
+            assert told == "bad_frame", size
+    report("noise from a real peer", ["six sizes to two nodes, each refused: bad_frame"])

@@ -139,7 +139,7 @@ async def test_nodes_survive_random_bytes_on_every_rpc(arena: Arena) -> None:
 
 async def test_client_port_does_not_serve_peer_rpcs(arena: Arena) -> None:
     async with channel(arena.target, arena.ca_pem) as through:
-        for name in ("/tallystick.v1.Peer/Bulk", "/tallystick.v1.Peer/Control", "/a.b/C", "/x"):
+        for name in ("/tallystick.v1.Peer/Entry", "/tallystick.v1.Peer/Recover", "/a.b/C", "/x"):
             call = unary(through, name)(os.urandom(500), timeout=10)
             assert await _end(call) == grpc.StatusCode.UNIMPLEMENTED
 

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urljoin
 
 import grpc
 from grpc import aio
@@ -85,7 +86,9 @@ class PartiesNode:
     ) -> bytes:
         """Returns a read token for this call that expires in `seconds`."""
         expiry = TimestampNs(time.time_ns() + int(seconds * SECOND_NS))
-        return sign(key, ledger_id or self.ledger_id, PATH + method, request, expiry).encode()
+        return sign(
+            key, ledger_id or self.ledger_id, urljoin(PATH, method), request, expiry
+        ).encode()
 
     async def call(self, method: str, request: bytes, *tokens: bytes) -> bytes:
         """Makes a raw call with these tokens and returns the response bytes.
@@ -93,7 +96,9 @@ class PartiesNode:
         Raises:
             Refused: The call failed with a gRPC status.
         """
-        ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(PATH + method)
+        ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(
+            urljoin(PATH, method)
+        )
         metadata = tuple((METADATA_KEY, token) for token in tokens)
         try:
             return await ask(request, timeout=20, metadata=metadata)

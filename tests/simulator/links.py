@@ -109,8 +109,7 @@ class SimLinks:
         def ask() -> None:
             if not there._knows(self):
                 return
-            probe = there._health_probe()
-            vitals = probe.encode() + probe.preference.encode()
+            vitals = there._health_probe().encode()
             if peer in self._switch.outdated:
                 vitals = vitals[:-3]  # without the stage of short logs, and what follows it
             there._carry(self, b"", lambda: hear(vitals))

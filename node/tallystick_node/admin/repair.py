@@ -24,7 +24,7 @@ from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MAX_FRAME_BYTES, SEGMENT_BYTES, SUPPORTED_BYTES_PER_S
-from tallystick_node.peers.grpc_streams import open_peer_channel
+from tallystick_node.peers.grpc_channels import open_peer_channel
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.wire import ENTRY, SERVICE, Hello
 from tallystick_node.storage import Store

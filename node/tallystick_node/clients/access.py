@@ -81,9 +81,6 @@ class AccessRule:
 
 
 _ANYBODY: Final = AccessRule("anybody", TokenRequirement.NONE)
-_PINNED_PEERS: Final = AccessRule(
-    "the other members, with their pinned certificates", TokenRequirement.NONE
-)
 
 RULES: Final[dict[str, AccessRule]] = {
     _LEDGER + "Submit": AccessRule(
@@ -110,7 +107,6 @@ RULES: Final[dict[str, AccessRule]] = {
     _LEDGER + "GetGrants": AccessRule("the requested principal; AUDIT"),
     _LEDGER + "GetEnvelope": AccessRule("the signer's principal; AUDIT"),
     _LEDGER + "ListRecords": AccessRule("the account's owner; AUDIT; a payee, for its mandate"),
-    _LEDGER + "Watch": AccessRule("the account's owner; AUDIT"),
     _LEDGER + "GetStatus": AccessRule(
         "anybody; with the digest: any active key", TokenRequirement.ON_DEMAND
     ),
@@ -138,10 +134,9 @@ RULES: Final[dict[str, AccessRule]] = {
     ),
     _MONITORING + "ReportBackup": AccessRule("AUDIT"),
     _MONITORING + "GetQuotas": AccessRule("the requested principal; AUDIT"),
-    _PEER + "Bulk": _PINNED_PEERS,
-    _PEER + "Control": _PINNED_PEERS,
-    _PEER + "Entry": _PINNED_PEERS,
-    _PEER + "Vitals": _PINNED_PEERS,
+    _PEER + "Entry": AccessRule(
+        "the other members, with their pinned certificates", TokenRequirement.NONE
+    ),
     _PEER + "Recover": AccessRule(
         "members that have lost their disks; authorized by operators' signatures",
         TokenRequirement.NONE,

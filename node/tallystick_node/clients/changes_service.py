@@ -2,13 +2,18 @@
 
 Every response has the node's restore decisions, which never change while it runs. A client
 therefore knows which history a response's sequence numbers belong to.
+
+A watch searches its accounts only when the dispatcher reports new records for them, and checks the
+key's access before every response. It runs until the client cancels, an error occurs, the node
+loses its quorum or the node stops.
 """
 
-from collections.abc import AsyncIterator, Sequence
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import ClassVar
+from typing import ClassVar, TypeAlias
 
 import grpc
 from google.protobuf.descriptor import ServiceDescriptor
@@ -16,20 +21,33 @@ from google.protobuf.descriptor import ServiceDescriptor
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.state_rows import AccountRow, Table
 from tallystick_node import limits
+from tallystick_node.capacities import Pool
 from tallystick_node.clients import access
 from tallystick_node.clients.audited_calls import split_ids
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.history_service import HistoryService, parse_query
-from tallystick_node.clients.read_service import Work, wait_for_state
-from tallystick_node.reading.history_pages import HistoryQuery, Page
+from tallystick_node.clients.history_service import parse_query
+from tallystick_node.clients.read_service import (
+    ReadService,
+    Work,
+    abort_unconfirmed,
+    wait_for_state,
+)
+from tallystick_node.errors import NodeError
+from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads, Page
+from tallystick_node.reading.watch_dispatcher import Change, WatchDispatcher
 from tallystick_proto.v1 import changes_pb2 as pb
-from tallystick_proto.v1.ledger_pb2 import ReadOptions, WatchRequest
+from tallystick_proto.v1.ledger_pb2 import ListRecordsRequest, ReadOptions
+
+ReadPage: TypeAlias = Callable[[Sequence[bytes], tuple[int, int]], Awaitable[Page]]
+"""Reads the first page of some accounts' records within a range of sequence numbers."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class ChangesService(HistoryService):
+class ChangesService(ReadService):
     SERVICE: ClassVar[ServiceDescriptor] = pb.DESCRIPTOR.services_by_name["Changes"]
 
+    history: HistoryReads
+    watches: WatchDispatcher
     restorations: bytes
 
     def methods(self) -> dict[str, Work]:
@@ -88,6 +106,38 @@ class ChangesService(HistoryService):
             async for page, position in pages:
                 yield self._response(replace(page, unreadable=b"".join(unreadable)), position)
 
+    async def _follow(
+        self,
+        caller: Caller,
+        context: RawContext,
+        accounts: tuple[bytes, ...],
+        position: int,
+        read: ReadPage,
+    ) -> AsyncGenerator[tuple[Page, int], None]:
+        """Yields the pages from `position` on as they are applied, each with its end."""
+        reader = caller.reader()
+        access.require_account_reader(reader)
+        context.move_to(Pool.WATCHES, f"principal {reader.principal.hex()}")
+        loop = asyncio.get_running_loop()
+        with self.watches.subscribe(accounts) as subscription:
+            change = Change(accounts, position, self.reads.next_sequence, is_progress_due=True)
+            while True:
+                position, is_all = max(position, change.low), False
+                while not is_all:
+                    started_s = loop.time()
+                    page = await _read_change(change, position, caller, read)
+                    read_s, is_all = loop.time() - started_s, page.position is None
+                    end = max(position, change.end)
+                    position = end if page.position is None else page.position
+                    if page.records or change.is_progress_due or subscription.is_progress_due:
+                        yield page, position
+                if change.accounts:  # a watch searches for at most half of the time
+                    await asyncio.sleep(min(read_s, limits.MAX_PAGE_S))
+                try:
+                    change = await self.watches.next_change(subscription)
+                except NodeError as error:
+                    await abort_unconfirmed(error, context)
+
     async def _read_merged(
         self,
         request: pb.ListChangesRequest,
@@ -121,6 +171,13 @@ class ChangesService(HistoryService):
         )
 
 
+async def _read_change(change: Change, position: int, caller: Caller, read: ReadPage) -> Page:
+    if change.accounts:
+        return await read(change.accounts, (position, change.end))
+    caller.reader()  # raises if the key was revoked
+    return Page()
+
+
 async def _parse_request(
     request: pb.ListChangesRequest, context: RawContext
 ) -> tuple[tuple[bytes, ...], HistoryQuery]:
@@ -134,5 +191,7 @@ async def _parse_request(
         refusal = f"invalid page size: expected at most {limits.MAX_PAGE_RECORDS} records per page"
     if refusal is not None:
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, refusal)
-    first = WatchRequest(account=accounts[0], filter=request.filter, with_conts=request.with_conts)
-    return accounts, await parse_query(first, False, context)
+    first = ListRecordsRequest(
+        account=accounts[0], filter=request.filter, oldest_first=True, with_conts=request.with_conts
+    )
+    return accounts, await parse_query(first, context)

@@ -15,7 +15,6 @@ from tallystick_node.peers.wire import (
     HELLO,
     LANES,
     NOTE_ANSWER,
-    PREFERENCE,
     REFUSAL,
     SIZE_BYTES,
     VITALS_ANSWER,
@@ -39,13 +38,13 @@ class AcceptedConnection:
         self,
         inbound_streams: InboundStreams,
         callbacks: InboundCallbacks,
-        health_probe: Callable[[], tuple[bytes, bytes]],
+        health_probe: Callable[[], bytes],
         signed: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Creates the handler for a connection that is about to open.
 
-        `health_probe` returns the response to a health probe and its leader preference, both
-        encoded. `signed` returns a signed checkpoint for a tree size.
+        `health_probe` returns the encoded response to a health probe. `signed` returns a signed
+        checkpoint for a tree size.
         """
         self.link = DirectConnection(self._on_message)
         self.admitted = asyncio.Event()
@@ -67,9 +66,7 @@ class AcceptedConnection:
                     Refusal.BAD_FRAME, "received a frame before the handshake was complete"
                 )
         elif not message:
-            probe, preference = self._health_probe()
-            self.link.send(PREFERENCE + preference)
-            self.link.send(VITALS_ANSWER + probe)
+            self.link.send(VITALS_ANSWER + self._health_probe())
         elif len(message) == SIZE_BYTES:
             # a correct peer sends one request at a time
             if self._signing is None or self._signing.done():

@@ -15,7 +15,6 @@ from tallystick_ledger.signing.peer_handshake import PREFACE
 from tallystick_node.limits import (
     KEEPALIVE_MS,
     KEEPALIVE_TIMEOUT_MS,
-    LINK_ANSWER_S,
     MAX_FRAME_BYTES,
     MAX_UNANSWERED_PROBES,
     NEXT_ADDRESS_S,
@@ -44,11 +43,12 @@ if TYPE_CHECKING:
 _MS: Final = 1000
 _SENT_AT_ONCE: Final = 64 * 1024  # above this, a copy costs more than a second write
 _HUNG_UP: Final = "the peer closed the connection"
+_REJECTED: Final = "the server did not accept a peer connection"
 _MAX_PORT: Final = 65_535
 
 
-class DirectConnectionRejectedError(Exception):
-    """The peer did not accept a direct TLS connection, so gRPC must be used."""
+class DirectConnectionRejectedError(ConnectionError):
+    """The server closed the connection, or sent something else, instead of starting TLS."""
 
 
 class DirectConnection(asyncio.Protocol):
@@ -217,7 +217,7 @@ class OutboundConnection:
         kind, body = message[:1], message[1:]
         if kind == HELLO and not self._hello.done():
             self._hello.set_result(body)
-        elif kind == PREFERENCE:
+        elif kind == PREFERENCE:  # only from nodes of 0.12.0, during a rolling upgrade
             self._preference = body
         elif kind == VITALS_ANSWER and self._asked:
             asked = self._asked.popleft()
@@ -269,13 +269,12 @@ async def _send_identity_proof(connection: socket.socket, proof: bytes) -> None:
     """
     loop = asyncio.get_running_loop()
     try:
-        async with asyncio.timeout(LINK_ANSWER_S):
-            await loop.sock_sendall(connection, proof)
-            answer = await loop.sock_recv(connection, len(PREFACE))
-    except (ConnectionError, TimeoutError) as error:
-        raise DirectConnectionRejectedError from error
+        await loop.sock_sendall(connection, proof)
+        answer = await loop.sock_recv(connection, len(PREFACE))
+    except ConnectionError as error:
+        raise DirectConnectionRejectedError(_REJECTED) from error
     if answer != PREFACE:
-        raise DirectConnectionRejectedError
+        raise DirectConnectionRejectedError(_REJECTED)
 
 
 async def _connect(address: str) -> socket.socket:

@@ -35,11 +35,7 @@ from tallystick_node.limits import (
 )
 
 _VITALS: Final = struct.Struct("<9Q")
-# The size sent by older releases, which lack the draft and commit index fields.
-_FORMER_BYTES: Final = 7 * 8
 _PREFERENCE: Final = struct.Struct("<H?QHIB??")
-# The size sent by releases 0.6.0 and 0.7.0, which lack the recovery number.
-_FORMER_PREFERENCE_BYTES: Final = 13
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,13 +64,6 @@ class LeaderPreference:
 
     def encode(self) -> bytes:
         return _PREFERENCE.pack(*_field_values(self))
-
-    @classmethod
-    def decode(cls, content: bytes) -> Self:
-        """Parses a report. Releases up to 0.5.0 send none, and later ones may append fields."""
-        if len(content) < _FORMER_PREFERENCE_BYTES:
-            return cls()
-        return cls(*_PREFERENCE.unpack_from(content.ljust(_PREFERENCE.size, b"\0")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,21 +109,21 @@ class HealthProbe:
         return version < self.newest_rules if self.rules_draft else version <= self.newest_rules
 
     def encode(self) -> bytes:
-        """Encodes all but `preference`, which older releases would take for part of `nodes`."""
-        return _VITALS.pack(*_field_values(self)[:-2]) + self.nodes
+        return _VITALS.pack(*_field_values(self)[:-2]) + self.nodes + self.preference.encode()
 
     @classmethod
     def decode(cls, content: bytes) -> Self | None:
-        """Parses a response, also from an older release. Returns None if it is too short.
+        """Parses a response. Returns None if it is too short.
 
-        Any bytes after the last whole row of the node table are the encoded `preference`.
+        `preference` follows the last whole row of the node table. A later release may append fields
+        to it, as long as it stays shorter than a row.
         """
-        if len(content) < _FORMER_BYTES:
-            return None
-        numbers = _VITALS.unpack_from(content.ljust(_VITALS.size, b"\0"))
         rest = content[_VITALS.size :]
         table_bytes = len(rest) - len(rest) % NodeRow.LAYOUT.size
-        preference = LeaderPreference.decode(rest[table_bytes:])
+        if len(rest) - table_bytes < _PREFERENCE.size:
+            return None
+        preference = LeaderPreference(*_PREFERENCE.unpack_from(rest, table_bytes))
+        numbers = _VITALS.unpack_from(content)
         return replace(cls(*numbers), nodes=rest[:table_bytes], preference=preference)
 
 

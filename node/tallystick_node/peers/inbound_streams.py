@@ -146,11 +146,6 @@ class InboundStreams:
             former.end()
         self._opened(peer)
 
-    def is_open(self, peer: int, lane: str, end: Callable[[], object]) -> bool:
-        """Returns whether the stream registered with `end` is still the current one."""
-        found = self._streams.get((peer, lane))
-        return found is not None and found.end == end
-
     def close_stream(self, peer: int) -> None:
         for lane in [each for each in self._streams if each[0] == peer]:
             self._streams.pop(lane).end()

@@ -4,10 +4,14 @@ The connecting side speaks first, and its first bytes determine the route:
 
 1. A valid *proof* from a peer (handshake.py) starts a direct connection: a TLS handshake on a
    thread, then a hello. Each peer is rate-limited, so that none can delay the others.
-2. *TLS* is relayed to the gRPC server on the loopback interface, which requires a cluster
-   certificate. Older releases and log repairs connect this way. Anyone else can try too, so each
-   host is rate-limited.
-3. *Anything else* is closed.
+2. An *unverified proof* starts a direct connection too, because one of the two nodes may have
+   missed a key change. The certificate then decides, and an unknown node learns that it is unknown.
+   These handshakes have a thread of their own.
+3. *TLS* is relayed to the gRPC server on the loopback interface, which requires a cluster
+   certificate. Log repairs and node recoveries connect this way.
+4. *Anything else* is closed.
+
+Anyone can take the second and third routes, so they share a rate limit for each host.
 
 A silent connection normally stays in the OS's accept queue. If the OS delivers it anyway, it waits
 in a bounded list that evicts the oldest. An unauthenticated host thus costs the event loop only
@@ -18,11 +22,12 @@ import asyncio
 import socket
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from concurrent.futures import Executor
 from typing import Final
 
 import structlog
 
-from tallystick_ledger.signing.peer_handshake import PREFACE, PROOF_BYTES
+from tallystick_ledger.signing.peer_handshake import PREFACE, PROOF_BYTES, claimed_sender
 from tallystick_node.capacities import SharedCapacity
 from tallystick_node.errors import AddressTakenError
 from tallystick_node.limits import (
@@ -36,7 +41,7 @@ from tallystick_node.peers.accepted_connection import AcceptedConnection
 from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.direct_connections import keep_alive
 from tallystick_node.peers.handshake import Handshakes
-from tallystick_node.peers.tls import start_tls
+from tallystick_node.peers.tls import OF_PEERS, OF_STRANGERS, start_tls
 
 _log = structlog.get_logger(__name__)
 
@@ -106,8 +111,10 @@ class PeerPort:
         else:
             peer = self._proofs.verify_sender(beginning)
             if peer and self._within_dial_rate_limit(peer):
-                self._start_task(self._link(connection))
-            elif beginning.startswith(_TLS_HANDSHAKE) and self._within_grpc_rate_limit(host):
+                self._start_task(self._link(connection, OF_PEERS))
+            elif not peer and claimed_sender(beginning) and self._within_host_rate_limit(host):
+                self._start_task(self._link(connection, OF_STRANGERS))
+            elif beginning.startswith(_TLS_HANDSHAKE) and self._within_host_rate_limit(host):
                 self._start_task(self._relay(connection))
             else:
                 connection.close()
@@ -141,11 +148,11 @@ class PeerPort:
         asyncio.get_running_loop().call_later(_HANDSHAKE_S, self._dials.subtract, (peer,))
         return True
 
-    def _within_grpc_rate_limit(self, host: str) -> bool:
+    def _within_host_rate_limit(self, host: str) -> bool:
         name = f"ipv6:[{host}]:0" if ":" in host else f"ipv4:{host}:0"
         if not self._visitors.try_acquire(name, 1):
             return False
-        # By then, gRPC has either authenticated or closed the connection.
+        # By then, the connection is either authenticated or closed.
         asyncio.get_running_loop().call_later(_HANDSHAKE_S, self._visitors.release, name, 1)
         return True
 
@@ -154,7 +161,7 @@ class PeerPort:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _link(self, connection: socket.socket) -> None:
+    async def _link(self, connection: socket.socket, handshakes: Executor) -> None:
         """Completes the TLS handshake and hello of a direct connection, with a timeout."""
         accepted = self._make_link()
         try:
@@ -162,7 +169,8 @@ class PeerPort:
                 connection.recv(PROOF_BYTES)
                 connection.send(PREFACE)
                 keep_alive(connection)
-                await start_tls(connection, accepted.link, self._certificates.for_inbound_peers())
+                context = self._certificates.for_inbound_peers()
+                await start_tls(connection, accepted.link, context, handshakes=handshakes)
                 await accepted.admitted.wait()
         except OSError as error:  # includes ssl.SSLError and TimeoutError
             _log.debug("failed to open a direct peer connection", why=str(error))

@@ -1,19 +1,19 @@
 """The server side of the peer protocol, `tallystick.v1.Peer`.
 
-Peer streams are direct TLS connections, or gRPC streams from release 0.1. peer_listener.py routes
-them, and inbound_streams.py authenticates them. A stream is read only as fast as the replica
-accepts its frames. While a peer's backlog is too large, reading pauses and TCP blocks the sender.
-For a direct connection, the OS gives up after 15 s (`keep_alive` in direct_connections.py); the
-peer then reconnects and Raft resends the lost messages.
+Peer streams are direct TLS connections. peer_listener.py routes them, and inbound_streams.py
+authenticates them. A stream is read only as fast as the replica accepts its frames. While a peer's
+backlog is too large, reading pauses and TCP blocks the sender. The OS gives up after 15 s
+(`keep_alive` in direct_connections.py); the peer then reconnects and Raft resends the lost
+messages.
 
-A stopped peer with a corrupt log requests single entries (repair.py). A peer that has lost its
-directory sends a signed recovery (node_recovery.py).
+Two calls use gRPC. A stopped peer with a corrupt log requests single entries (repair.py). A peer
+that has lost its directory sends a signed recovery (node_recovery.py).
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, NoReturn, cast
+from typing import Final, NoReturn
 
 import grpc
 import structlog
@@ -26,19 +26,15 @@ from tallystick_node.peers.certificates import TlsContexts, server_credentials
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks, InboundStreams
+from tallystick_node.peers.inbound_streams import InboundCallbacks, InboundStreams
 from tallystick_node.peers.node_recovery import RecoveryHandler
 from tallystick_node.peers.peer_listener import PeerPort
 from tallystick_node.peers.wire import (
-    BULK,
-    CONTROL,
     ENTRY,
     LISTEN_OPTIONS,
-    PREFERENCE_KEY,
     RECOVER,
     REFUSAL_KEY,
     SERVICE,
-    VITALS,
     Hello,
     PeerRefusalError,
     Refusal,
@@ -101,10 +97,7 @@ class PeerServer:
                 grpc.method_handlers_generic_handler(
                     SERVICE,
                     {
-                        BULK: grpc.stream_unary_rpc_method_handler(self._serve_bulk),
-                        CONTROL: grpc.stream_unary_rpc_method_handler(self._serve_control),
                         ENTRY: grpc.unary_unary_rpc_method_handler(self._serve_entry),
-                        VITALS: grpc.unary_unary_rpc_method_handler(self._serve_health_probe),
                         RECOVER: grpc.unary_unary_rpc_method_handler(self._recover),
                     },
                 ),
@@ -128,14 +121,8 @@ class PeerServer:
 
     def _make_connection(self) -> AcceptedConnection:
         return AcceptedConnection(
-            self._inbound_streams, self._callbacks, self._encode_probe, self._signed
+            self._inbound_streams, self._callbacks, lambda: self._vitals_of().encode(), self._signed
         )
-
-    async def _serve_bulk(self, _requests: object, context: Context) -> bytes:
-        return await self._read(BULK, context)
-
-    async def _serve_control(self, _requests: object, context: Context) -> bytes:
-        return await self._read(CONTROL, context)
 
     async def _serve_entry(self, key: bytes, context: Context) -> bytes:
         await self._authenticate(context)
@@ -166,16 +153,6 @@ class PeerServer:
         self._archive_read = asyncio.create_task(ArchiveJob(read).run())
         return await asyncio.shield(self._archive_read)
 
-    async def _serve_health_probe(self, _request: bytes, context: Context) -> bytes:
-        await self._authenticate(context)
-        probe, preference = self._encode_probe()
-        context.set_trailing_metadata(((PREFERENCE_KEY, preference),))
-        return probe
-
-    def _encode_probe(self) -> tuple[bytes, bytes]:
-        probe = self._vitals_of()
-        return probe.encode(), probe.preference.encode()
-
     async def _recover(self, request: bytes, context: Context) -> bytes:
         """Handles Recover, which checks the caller's certificate but not its incarnation."""
         try:
@@ -185,38 +162,6 @@ class PeerServer:
             await _refuse(context, error.refusal, error.detail)
         except RecoveryRefusedError as error:
             await _refuse(context, Refusal.RECOVERY, str(error))
-
-    async def _read(self, lane: str, context: Context) -> bytes:
-        peer = await self._authenticate(context)
-        # Closing the stream cancels only its reads. If it interrupted the sending of the metadata,
-        # gRPC would try to send them again with the status, and the status would be lost.
-        reading = asyncio.create_task(self._deliver_frames(peer, context))
-        try:
-            self._inbound_streams.open(peer, lane, _caller_certificate(context), reading.cancel)
-            await context.send_initial_metadata(self._inbound_streams.hello.metadata())
-            is_valid = await reading
-        except asyncio.CancelledError:
-            if self._inbound_streams.is_open(peer, lane, reading.cancel):
-                raise
-            # Otherwise gRPC would not notify the sender, and a live peer would write to a dead
-            # stream forever. The abort makes it reconnect.
-            await context.abort(grpc.StatusCode.ABORTED, "the stream was replaced by a newer one")
-        finally:
-            reading.cancel()
-        if not is_valid:
-            await _refuse(context, Refusal.BAD_FRAME, "invalid Raft frame")
-        return b""
-
-    async def _deliver_frames(self, peer: int, context: Context) -> bool:
-        """Delivers frames until the stream ends. Returns False at the first invalid frame."""
-        # Explicit reads are a fifth faster than iterating (measured).
-        while (frame := await _next_frame(context)) is not None:
-            taken = self._callbacks.take(peer, frame)
-            if taken is DeliveryResult.REFUSED:
-                return False
-            if taken is DeliveryResult.FULL:
-                await self._callbacks.room(peer)
-        return True
 
     async def _authenticate(self, context: Context) -> int:
         """Authenticates a call and returns the peer's Raft id, or aborts the call."""
@@ -230,11 +175,6 @@ class PeerServer:
 def _caller_certificate(context: Context) -> bytes:
     """Returns the caller's PEM certificate, or b"" if there is none."""
     return bytes(next(iter(context.auth_context().get(_CERTIFICATE_KEY, ())), b""))
-
-
-async def _next_frame(context: Context) -> bytes | None:
-    frame = cast("object", await context.read())
-    return frame if isinstance(frame, bytes) else None
 
 
 async def _refuse(context: Context, refusal: str, detail: str) -> NoReturn:

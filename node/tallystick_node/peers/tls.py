@@ -8,7 +8,9 @@ from typing import Final
 
 from tallystick_proto.transport.tls import SecureTransport
 
-_OF_PEERS: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="handshakes")
+OF_PEERS: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="handshakes")
+# For connections whose proof was not verified, so that they cannot delay a peer's handshake.
+OF_STRANGERS: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="unproven handshakes")
 
 
 async def start_tls(
@@ -16,7 +18,7 @@ async def start_tls(
     above: asyncio.Protocol,
     context: ssl.SSLContext,
     server_hostname: str | None = None,
-    handshakes: Executor = _OF_PEERS,
+    handshakes: Executor = OF_PEERS,
 ) -> None:
     """Performs a TLS handshake on a socket and attaches the protocol `above` to it.
 

@@ -12,25 +12,22 @@ If a peer knows this Raft id with a different incarnation, this node has lost Ra
 terminates (`on_refused`).
 
 A certificate stays valid after the ledger has replaced its key. A peer whose keys differ from the
-genesis must therefore use a direct connection, with a key that the ledger lists. From a server with
-any other key, only an unknown-peer rejection is believed, since both nodes may have rotated their
-keys. Peers that still have their genesis keys have no earlier ones, and may run a release that
-supports only gRPC.
+genesis must therefore present a key that the ledger lists. From a server with any other key, only
+an unknown-peer rejection is believed, since both nodes may have rotated their keys. Peers that
+still have their genesis keys have no earlier ones.
 """
 
 import asyncio
 import os
-import re
 import socket
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 import structlog
-from grpc import aio
 
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.fatal_errors import exit_if_task_failed
@@ -49,7 +46,6 @@ from tallystick_node.peers.direct_connections import (
     OutboundConnection,
     dial,
 )
-from tallystick_node.peers.grpc_streams import BROKEN, GrpcStream, is_cancelling, open_peer_channel
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.incarnations import Incarnations
@@ -58,8 +54,6 @@ from tallystick_node.peers.wire import LANES, Hello, PeerRefusalError, Refusal
 
 _log = structlog.get_logger(__name__)
 
-_CERTIFICATE_REFUSED: Final = re.compile(r"CERTIFICATE_VERIFY_FAILED: (?P<why>[^:]+)")
-"""Extracts BoringSSL's reason, such as `certificate has expired`, from a gRPC error."""
 _OTHER_KEY: Final = "the peer presented a different key than the one that the ledger lists for it"
 
 
@@ -241,7 +235,7 @@ class PeerStream:
         self._pins = pins
         self._events = events
         self._announcement = announcement
-        self._connection: OutboundConnection | GrpcStream | None = None
+        self._connection: OutboundConnection | None = None
         self._listed: frozenset[bytes] | None = None  # None accepts any key
         self._warned: dict[str, str] = {}  # the latest reason, by address
         self._closed_s = time.monotonic()
@@ -259,11 +253,11 @@ class PeerStream:
 
     @property
     def is_silent(self) -> bool:
-        return isinstance(self._connection, OutboundConnection) and self._connection.is_silent
+        return self._connection is not None and self._connection.is_silent
 
     def redial(self) -> None:
-        """Closes a direct connection, so that `run` opens another. gRPC has its own keepalive."""
-        if isinstance(self._connection, OutboundConnection):
+        """Closes the connection, so that `run` opens another."""
+        if self._connection is not None:
             self._connection.close()
 
     def set_expected_keys(self, peer: Member) -> None:
@@ -288,15 +282,8 @@ class PeerStream:
         return None if self._connection is None else await self._connection.probe_health()
 
     async def request_checkpoint(self, size: int) -> bytes | None:
-        """Requests a signed checkpoint. Returns None if the peer is connected over gRPC, since
-        release 0.1 never needs such a request.
-        """
-        connection = self._connection
-        return (
-            await connection.request_checkpoint(size)
-            if isinstance(connection, OutboundConnection)
-            else None
-        )
+        """Requests a signed checkpoint. Returns None if the stream is closed."""
+        return None if self._connection is None else await self._connection.request_checkpoint(size)
 
     async def run(self) -> None:
         """Connects and reconnects until cancelled."""
@@ -306,11 +293,8 @@ class PeerStream:
                 self.address = address
                 try:
                     await self._serve()
-                except (PeerRefusalError, _PeerMismatchError, OSError, *BROKEN) as error:
+                except (PeerRefusalError, _PeerMismatchError, OSError) as error:
                     self._report_failure(error)
-                except asyncio.CancelledError:
-                    if is_cancelling():
-                        raise
                 if self._closed_s != closed_s:  # the address worked
                     break
             with suppress(TimeoutError):
@@ -320,23 +304,14 @@ class PeerStream:
             self._pause_s = min(2 * self._pause_s, RECONNECT_LONGEST_S)
 
     async def _serve(self) -> None:
-        """Runs one connection, using direct TLS if possible and gRPC otherwise."""
-        link = await self._try_direct() or await self._serve_over_grpc()
-        if link is None:
-            return
+        """Runs one connection until it fails."""
+        async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
+            link = await self._dial()
         try:
-            await self._exchange_hello(
-                link, link.exchange_hello(self._lane, self._hello, self._announcement)
-            )
+            await self._exchange_hello(link)
             await self._use_connection(link)
         finally:
             link.close()
-
-    async def _try_direct(self) -> OutboundConnection | None:
-        with suppress(DirectConnectionRejectedError):
-            async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
-                return await self._dial()
-        return None
 
     async def _dial(self) -> OutboundConnection:
         """Opens a direct connection, retrying with the peer's next key if it has one."""
@@ -348,32 +323,14 @@ class PeerStream:
                 raise
         return await dial(*to, self._proofs.create_proof(self.peer, is_next=True))
 
-    async def _serve_over_grpc(self) -> OutboundConnection | None:
-        """Runs a gRPC stream, or returns a direct connection if the peer accepts one after all.
-
-        A peer that was paused, or still starting behind a proxy, only seemed to reject it.
-        """
-        channel = open_peer_channel(self._identity, self.peer, self.address)
-        stream = GrpcStream(channel, self.name, self._hello)
-        try:
-            await self._exchange_hello(stream, stream.exchange_hello())
-            link = await self._try_direct()
-            if link is None:
-                await self._use_connection(stream)
-        finally:
-            await stream.close()
-        return link
-
-    def _has_expected_key(self, connection: OutboundConnection | GrpcStream) -> bool:
+    def _has_expected_key(self, connection: OutboundConnection) -> bool:
         return self._listed is None or connection.identity in self._listed
 
-    async def _exchange_hello(
-        self, connection: OutboundConnection | GrpcStream, greeting: Awaitable[Hello | None]
-    ) -> None:
+    async def _exchange_hello(self, connection: OutboundConnection) -> None:
         """Exchanges hellos and verifies the peer's key and identity."""
         async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
             try:
-                hello = await greeting
+                hello = await connection.exchange_hello(self._lane, self._hello, self._announcement)
             except PeerRefusalError as error:
                 # Any other address may be one that the peer gave up along with stolen keys.
                 is_recorded = self.address == self.addresses[0]
@@ -400,7 +357,7 @@ class PeerStream:
                 "wiped or recreated"
             )
 
-    async def _use_connection(self, connection: OutboundConnection | GrpcStream) -> None:
+    async def _use_connection(self, connection: OutboundConnection) -> None:
         if self.address not in {self.addresses[0], self.connected_to}:
             _log.warning(
                 "the peer is not at its recorded address", peer=self.peer, using=self.address
@@ -440,8 +397,6 @@ class PeerStream:
                 self._warn("unexpected peer identity", str(error))
             case ssl.SSLCertVerificationError():
                 self._warn("invalid peer certificate", error.verify_message)
-            case _ if found := _CERTIFICATE_REFUSED.search(_describe_error(error)):
-                self._warn("invalid peer certificate", found["why"])
             case _ if time.monotonic() - self._closed_s > UNREACHABLE_S:
                 self._warn(
                     "the peer cannot be reached", f"{self.address}: {_describe_error(error)}"
@@ -464,8 +419,6 @@ class PeerStream:
 
 
 def _describe_error(error: Exception) -> str:
-    if isinstance(error, aio.AioRpcError):
-        return error.details() or error.code().name
     names_itself = isinstance(error, ssl.SSLError | socket.gaierror)
     if isinstance(error, OSError) and error.errno and not names_itself:
         return os.strerror(error.errno)  # asyncio's own message says only that the call failed

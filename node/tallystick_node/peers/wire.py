@@ -11,7 +11,7 @@ the server. Both sides first authenticate:
 Frames are sent only after both steps, so every frame that reaches Raft comes from a known peer that
 has also verified this node.
 
-A stream is normally a direct TLS connection (a *link*), because gRPC's overhead for a small frame
+A stream is a direct TLS connection (a *link*), because gRPC's overhead for a small frame
 is several times the cost of the payment in it (ADR 0013):
 
     client                              server
@@ -20,23 +20,18 @@ is several times the cost of the payment in it (ADR 0013):
     ──────────── TLS 1.3 begins; both present their certificates ─────────
     stream type, hello             ─▶
                                   ◀─    HELLO, hello
-                                  ◀─    ADDRESS_REQUEST, on the control stream; earlier releases
-                                        neither send nor answer it
+                                  ◀─    ADDRESS_REQUEST, on the control stream
     ADDRESSES, its own addresses   ─▶   (announced_addresses.py)
     frames                         ─▶
     an empty message               ─▶
-                                  ◀─    PREFERENCE, the last part of the response that follows;
-                                        earlier releases ignore it
-                                  ◀─    VITALS, the health probe response
-                                        (health_probes.py)
+                                  ◀─    VITALS, the health probe response (health_probes.py)
     a tree size, 8 bytes           ─▶
                                   ◀─    NOTE, that size, a signed checkpoint for it
                                   ◀─    REFUSAL, reason, newline, text; at any time, then close
 
 Messages are length-prefixed. The first byte distinguishes a direct connection from gRPC over TLS on
-the same port. Earlier releases use client-streaming gRPC calls instead, with the hello as metadata
-and unary calls for health probes. A node that repairs its log calls `Entry` (repair.py), and one
-that has lost its directory calls `Recover` (node_recovery.py).
+the same port. A node that repairs its log calls `Entry` over gRPC (repair.py), with the hello as
+metadata. A node that has lost its directory calls `Recover` (node_recovery.py).
 """
 
 import struct
@@ -58,15 +53,16 @@ from tallystick_proto.transport.grpc_options import (
 )
 
 SERVICE: Final = "tallystick.v1.Peer"
-BULK: Final = "Bulk"
-CONTROL: Final = "Control"
 ENTRY: Final = "Entry"
-VITALS: Final = "Vitals"
 RECOVER: Final = "Recover"
 
+BULK: Final = "Bulk"
+CONTROL: Final = "Control"
 HELLO: Final = b"H"
 VITALS_ANSWER: Final = b"V"
-PREFERENCE: Final = b"P"
+PREFERENCE: Final = (
+    b"P"  # nodes of 0.12.0 send the end of a probe's response first, under this kind
+)
 NOTE_ANSWER: Final = b"N"
 SIZE_BYTES: Final = 8  # shorter than any Raft frame
 ADDRESS_REQUEST: Final = b"A"
@@ -79,7 +75,6 @@ _HELLO: Final = struct.Struct("<32s16sH")
 LEDGER_ID_KEY: Final = "tallystick-ledger-id-bin"
 RAFT_ID_KEY: Final = "tallystick-raft-id"
 INCARNATION_KEY: Final = "tallystick-incarnation-bin"
-PREFERENCE_KEY: Final = "tallystick-preference-bin"
 REFUSAL_KEY: Final = "tallystick-refusal"
 
 PEER_OPTIONS: Final[tuple[tuple[str, int], ...]] = (

@@ -499,30 +499,6 @@ class ListRecordsResponse(_message.Message):
     conts: bytes
     def __init__(self, records: _Optional[bytes] = ..., effects: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., next_sequence: _Optional[int] = ..., conts: _Optional[bytes] = ...) -> None: ...
 
-class WatchRequest(_message.Message):
-    __slots__ = ("account", "filter", "from_sequence", "with_conts")
-    ACCOUNT_FIELD_NUMBER: _ClassVar[int]
-    FILTER_FIELD_NUMBER: _ClassVar[int]
-    FROM_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
-    WITH_CONTS_FIELD_NUMBER: _ClassVar[int]
-    account: bytes
-    filter: HistoryFilter
-    from_sequence: int
-    with_conts: bool
-    def __init__(self, account: _Optional[bytes] = ..., filter: _Optional[_Union[HistoryFilter, _Mapping]] = ..., from_sequence: _Optional[int] = ..., with_conts: _Optional[bool] = ...) -> None: ...
-
-class WatchResponse(_message.Message):
-    __slots__ = ("records", "effects", "next_sequence", "conts")
-    RECORDS_FIELD_NUMBER: _ClassVar[int]
-    EFFECTS_FIELD_NUMBER: _ClassVar[int]
-    NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
-    CONTS_FIELD_NUMBER: _ClassVar[int]
-    records: bytes
-    effects: bytes
-    next_sequence: int
-    conts: bytes
-    def __init__(self, records: _Optional[bytes] = ..., effects: _Optional[bytes] = ..., next_sequence: _Optional[int] = ..., conts: _Optional[bytes] = ...) -> None: ...
-
 class GetStatusRequest(_message.Message):
     __slots__ = ("with_state_digest", "linearizable", "with_nodes")
     WITH_STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]

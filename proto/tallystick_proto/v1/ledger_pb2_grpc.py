@@ -134,11 +134,6 @@ class LedgerStub:
                 request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.ListRecordsRequest.SerializeToString,
                 response_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.ListRecordsResponse.FromString,
                 _registered_method=True)
-        self.Watch = channel.unary_stream(
-                '/tallystick.v1.Ledger/Watch',
-                request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.WatchRequest.SerializeToString,
-                response_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.WatchResponse.FromString,
-                _registered_method=True)
         self.GetStatus = channel.unary_unary(
                 '/tallystick.v1.Ledger/GetStatus',
                 request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetStatusRequest.SerializeToString,
@@ -338,13 +333,6 @@ class LedgerServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Watch(self, request, context):
-        """Deprecated: use WatchChanges in changes.proto. Streams an account's history as it is applied.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def GetStatus(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -530,11 +518,6 @@ def add_LedgerServicer_to_server(servicer, server):
                     servicer.ListRecords,
                     request_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.ListRecordsRequest.FromString,
                     response_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.ListRecordsResponse.SerializeToString,
-            ),
-            'Watch': grpc.unary_stream_rpc_method_handler(
-                    servicer.Watch,
-                    request_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.WatchRequest.FromString,
-                    response_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.WatchResponse.SerializeToString,
             ),
             'GetStatus': grpc.unary_unary_rpc_method_handler(
                     servicer.GetStatus,
@@ -1137,33 +1120,6 @@ class Ledger:
             '/tallystick.v1.Ledger/ListRecords',
             tallystick__proto_dot_v1_dot_ledger__pb2.ListRecordsRequest.SerializeToString,
             tallystick__proto_dot_v1_dot_ledger__pb2.ListRecordsResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Watch(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
-            target,
-            '/tallystick.v1.Ledger/Watch',
-            tallystick__proto_dot_v1_dot_ledger__pb2.WatchRequest.SerializeToString,
-            tallystick__proto_dot_v1_dot_ledger__pb2.WatchResponse.FromString,
             options,
             channel_credentials,
             insecure,

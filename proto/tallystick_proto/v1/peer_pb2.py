@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1etallystick_proto/v1/peer.proto\x12\rtallystick.v1\"\x07\n\x05\x46rame\"\x0b\n\tStreamEnd2\x9f\x02\n\x04Peer\x12\x38\n\x04\x42ulk\x12\x14.tallystick.v1.Frame\x1a\x18.tallystick.v1.StreamEnd(\x01\x12;\n\x07\x43ontrol\x12\x14.tallystick.v1.Frame\x1a\x18.tallystick.v1.StreamEnd(\x01\x12\x33\n\x05\x45ntry\x12\x14.tallystick.v1.Frame\x1a\x14.tallystick.v1.Frame\x12\x34\n\x06Vitals\x12\x14.tallystick.v1.Frame\x1a\x14.tallystick.v1.Frame\x12\x35\n\x07Recover\x12\x14.tallystick.v1.Frame\x1a\x14.tallystick.v1.FrameB\x1cZ\x1atallystick/v1;tallystickv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1etallystick_proto/v1/peer.proto\x12\rtallystick.v1\"\x07\n\x05\x46rame2r\n\x04Peer\x12\x33\n\x05\x45ntry\x12\x14.tallystick.v1.Frame\x1a\x14.tallystick.v1.Frame\x12\x35\n\x07Recover\x12\x14.tallystick.v1.Frame\x1a\x14.tallystick.v1.FrameB\x1cZ\x1atallystick/v1;tallystickv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,8 +34,6 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'Z\032tallystick/v1;tallystickv1'
   _globals['_FRAME']._serialized_start=49
   _globals['_FRAME']._serialized_end=56
-  _globals['_STREAMEND']._serialized_start=58
-  _globals['_STREAMEND']._serialized_end=69
-  _globals['_PEER']._serialized_start=72
-  _globals['_PEER']._serialized_end=359
+  _globals['_PEER']._serialized_start=58
+  _globals['_PEER']._serialized_end=172
 # @@protoc_insertion_point(module_scope)

@@ -7,7 +7,3 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class Frame(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
-
-class StreamEnd(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...

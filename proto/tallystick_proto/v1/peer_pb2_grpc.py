@@ -26,10 +26,9 @@ if _version_not_supported:
 
 
 class PeerStub:
-    """Each node opens two one-way streams to each peer, so votes and heartbeats never wait behind a
-    block. The messages are raw Raft frames (core/src/raft/frame.rs), not protobuf. Responses travel
-    on the peer's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
-    `tallystick-incarnation-bin`.
+    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py). The
+    messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
+    `tallystick-raft-id`, `tallystick-incarnation-bin`.
     """
 
     def __init__(self, channel):
@@ -38,23 +37,8 @@ class PeerStub:
         Args:
             channel: A grpc.Channel.
         """
-        self.Bulk = channel.stream_unary(
-                '/tallystick.v1.Peer/Bulk',
-                request_serializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-                response_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.StreamEnd.FromString,
-                _registered_method=True)
-        self.Control = channel.stream_unary(
-                '/tallystick.v1.Peer/Control',
-                request_serializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-                response_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.StreamEnd.FromString,
-                _registered_method=True)
         self.Entry = channel.unary_unary(
                 '/tallystick.v1.Peer/Entry',
-                request_serializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-                response_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
-                _registered_method=True)
-        self.Vitals = channel.unary_unary(
-                '/tallystick.v1.Peer/Vitals',
                 request_serializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
                 response_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
                 _registered_method=True)
@@ -66,38 +50,15 @@ class PeerStub:
 
 
 class PeerServicer:
-    """Each node opens two one-way streams to each peer, so votes and heartbeats never wait behind a
-    block. The messages are raw Raft frames (core/src/raft/frame.rs), not protobuf. Responses travel
-    on the peer's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
-    `tallystick-incarnation-bin`.
+    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py). The
+    messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
+    `tallystick-raft-id`, `tallystick-incarnation-bin`.
     """
-
-    def Bulk(self, request_iterator, context):
-        """Missing associated documentation comment in .proto file."""
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Control(self, request_iterator, context):
-        """Missing associated documentation comment in .proto file."""
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
 
     def Entry(self, request, context):
         """Returns one log entry's payload, for a node that is repairing its log. The request is the
         entry's index, 8 bytes, big-endian. NOT_FOUND: this node's log ends before it. DATA_LOSS: the
         entry is corrupt here too.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Vitals(self, request, context):
-        """Health probe. Returns eight little-endian u64: the node's clock, the earliest timestamp for its
-        next block and its fsync latency, all in ns; its term; the term and index of its last log
-        entry; the newest rules version that it supports; and a number that is nonzero if it supports
-        only a draft of that version. More fields follow: see peers/health_probes.py.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -117,23 +78,8 @@ class PeerServicer:
 
 def add_PeerServicer_to_server(servicer, server):
     rpc_method_handlers = {
-            'Bulk': grpc.stream_unary_rpc_method_handler(
-                    servicer.Bulk,
-                    request_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
-                    response_serializer=tallystick__proto_dot_v1_dot_peer__pb2.StreamEnd.SerializeToString,
-            ),
-            'Control': grpc.stream_unary_rpc_method_handler(
-                    servicer.Control,
-                    request_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
-                    response_serializer=tallystick__proto_dot_v1_dot_peer__pb2.StreamEnd.SerializeToString,
-            ),
             'Entry': grpc.unary_unary_rpc_method_handler(
                     servicer.Entry,
-                    request_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
-                    response_serializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-            ),
-            'Vitals': grpc.unary_unary_rpc_method_handler(
-                    servicer.Vitals,
                     request_deserializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
                     response_serializer=tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
             ),
@@ -151,65 +97,10 @@ def add_PeerServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Peer:
-    """Each node opens two one-way streams to each peer, so votes and heartbeats never wait behind a
-    block. The messages are raw Raft frames (core/src/raft/frame.rs), not protobuf. Responses travel
-    on the peer's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
-    `tallystick-incarnation-bin`.
+    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py). The
+    messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
+    `tallystick-raft-id`, `tallystick-incarnation-bin`.
     """
-
-    @staticmethod
-    def Bulk(request_iterator,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.stream_unary(
-            request_iterator,
-            target,
-            '/tallystick.v1.Peer/Bulk',
-            tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-            tallystick__proto_dot_v1_dot_peer__pb2.StreamEnd.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Control(request_iterator,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.stream_unary(
-            request_iterator,
-            target,
-            '/tallystick.v1.Peer/Control',
-            tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-            tallystick__proto_dot_v1_dot_peer__pb2.StreamEnd.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
 
     @staticmethod
     def Entry(request,
@@ -226,33 +117,6 @@ class Peer:
             request,
             target,
             '/tallystick.v1.Peer/Entry',
-            tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
-            tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Vitals(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/tallystick.v1.Peer/Vitals',
             tallystick__proto_dot_v1_dot_peer__pb2.Frame.SerializeToString,
             tallystick__proto_dot_v1_dot_peer__pb2.Frame.FromString,
             options,

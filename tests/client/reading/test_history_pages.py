@@ -13,6 +13,7 @@ from tallystick.errors import ProtocolError
 from tallystick.reading.history import HistoryRecord, decode_page, decode_records
 from tallystick_ledger.records import Capture, Kind, Meter, Raw, Reserve
 from tallystick_proto.v1 import ledger_pb2 as pb
+from tallystick_proto.v1.changes_pb2 import ListChangesResponse
 
 pytestmark = pytest.mark.thorough
 
@@ -78,7 +79,9 @@ def test_pages_decode_with_and_without_continuation_records() -> None:
 
 def test_watch_responses_include_continuation_records() -> None:
     of_page = answer(entries_with_conts(), with_conts=True)
-    told = pb.WatchResponse(records=of_page.records, effects=of_page.effects, conts=of_page.conts)
+    told = ListChangesResponse(
+        records=of_page.records, effects=of_page.effects, conts=of_page.conts
+    )
     assert list(decode_records(told, with_conts=True)) == entries_with_conts()
 
 

@@ -21,7 +21,7 @@ from tests.node.store_tools import (
 from tallystick_node.admin.repair import NoAnswerError, repair, repair_entries
 from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.errors import DamagedLogError, StartRefusedError
-from tallystick_node.peers.grpc_streams import open_peer_channel
+from tallystick_node.peers.grpc_channels import open_peer_channel
 from tallystick_node.peers.wire import ENTRY, REFUSAL_KEY, SERVICE, Hello
 from tallystick_node.storage import Store
 from tallystick_node.storage.row_encoding import index_key

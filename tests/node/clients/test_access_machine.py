@@ -238,7 +238,6 @@ class AccessMachine(RuleBasedStateMachine):
         history = HistoryService(
             reads=cast("Reads", past),
             history=cast("HistoryReads", past),
-            watches=cast("Any", None),
             authenticator=authenticator,
             kernel=engine.kernel,
         )

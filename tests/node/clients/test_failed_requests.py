@@ -19,6 +19,7 @@ from tallystick_node.storage.indexes import must_rebuild
 from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
+from tallystick_proto.v1.changes_pb2 import ListChangesRequest
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
@@ -27,6 +28,7 @@ class PanicException(BaseException):
     """Has the name and base class of the exception that PyO3 raises for a Rust panic."""
 
 
+WATCH = "/tallystick.v1.Changes/WatchChanges"
 FAILURES = {
     "corrupt entry": ("payload", Mock(side_effect=DamagedLogError("secret/path"))),
     "missing entry": ("payload", Mock(return_value=None)),
@@ -51,7 +53,7 @@ def read(world, method):
     account, sequence = world.alice.account, world.payment_sequence
     request = {
         "ListRecords": pb.ListRecordsRequest(account=account),
-        "Watch": pb.WatchRequest(account=account, from_sequence=1),
+        WATCH: ListChangesRequest(accounts=account, from_sequence=1),
         "GetReceipt": pb.GetReceiptRequest(account=account, sequence=sequence),
         "GetEnvelope": pb.GetEnvelopeRequest(sequence=sequence),
         "ListOperatorActs": pb.ListOperatorActsRequest(),
@@ -73,7 +75,7 @@ async def assert_unavailable(world, method):
 async def test_failed_read_is_unavailable_and_the_next_one_works(world, monkeypatch, failure):
     world.node.reads.blocks.clear()
     monkeypatch.setattr(world.node.store, *FAILURES[failure])
-    for method in ("ListRecords", "Watch", "GetReceipt", "GetEnvelope", "ListOperatorActs"):
+    for method in ("ListRecords", WATCH, "GetReceipt", "GetEnvelope", "ListOperatorActs"):
         await assert_unavailable(world, method)
     monkeypatch.undo()
     assert await read(world, "GetReceipt")

@@ -64,7 +64,6 @@ async def has_data(stream, field):
     ("name", "field", "allowed"),
     [
         ("ListRecords", "records", OWN),
-        ("Watch", "records", OWN),
         ("ListChanges", "records", OWN),
         ("WatchChanges", "records", OWN),
         ("GetReceipt", "receipt", OWN),
@@ -103,11 +102,10 @@ async def test_a_receipt_is_only_for_a_record_of_the_named_account(world):
         assert await has_data(stream, "receipt") == (party is world.bob)
 
 
-@pytest.mark.parametrize("name", ["Watch", "WatchChanges"])
-async def test_a_revoked_key_gets_no_more_records_from_its_stream(world, name):
-    alice, key = world.alice, SigningKey(name.encode().ljust(32))
+async def test_a_revoked_key_gets_no_more_records_from_its_stream(world):
+    alice, key = world.alice, SigningKey(b"w" * 32)
     await world.client.keys.add(key, Scope.READ, signer=alice.owner)
-    stream = call(world, name, key, from_sequence=world.node.reads.next_sequence)
+    stream = call(world, "WatchChanges", key, from_sequence=world.node.reads.next_sequence)
     await stream.read()
     await world.client.keys.revoke(key.public_key, signer=alice.owner)
     await world.client.payments.transfer(alice.account, world.bob.account, 1, signer=alice.owner)
@@ -119,7 +117,7 @@ async def test_a_revoked_key_gets_no_more_records_from_its_stream(world, name):
 async def test_an_auditors_stream_is_logged_before_its_first_response(world, monkeypatch):
     monkeypatch.setattr(world.node.audit_log, "_has_room", lambda: False)
     with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
-        await call(world, "Watch", world.auditor).read()
+        await call(world, "WatchChanges", world.auditor).read()
 
 
 @pytest.mark.parametrize("oldest_first", [False, True])

@@ -1,17 +1,23 @@
 """A majority decides whose clock is right. Tests what a node does when its clock is wrong."""
 
 import shutil
-from dataclasses import replace
+import struct
 from pathlib import Path
 
 import pytest
 
+from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy, mark_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS
-from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
+from tallystick_node.peers.health_probes import (
+    ClockReading,
+    HealthProbe,
+    LeaderPreference,
+    PeerHealth,
+)
 from tallystick_proto.clock import GuardedClock
 
 SECOND_NS = 1_000_000_000
@@ -128,12 +134,15 @@ def test_health_probe_decodes_extra_bytes_and_rejects_empty_input() -> None:
     assert HealthProbe.decode(b"") is None
 
 
-def test_health_probe_from_older_release_decodes_with_defaults() -> None:
-    former = HealthProbe(1, 2, 3, durable_commit_index=9)
-    assert HealthProbe.decode(former.encode()[:-8]) == replace(former, durable_commit_index=0)
-    first = HealthProbe(1, 2, 3)
-    assert HealthProbe.decode(first.encode()[:-16]) == first
-    assert HealthProbe.decode(first.encode()[:-17]) is None
+def test_health_probe_is_one_message_that_ends_with_the_preference() -> None:
+    """Nodes of 0.12.0 read these positions during a rolling upgrade."""
+    table = bytes(range(1, 9)).ljust(NodeRow.LAYOUT.size, b"t")
+    probe = HealthProbe(*range(1, 10), table, LeaderPreference(3, True, 7, 2, 5, 1, False, True))
+    encoded = struct.pack("<9Q", *range(1, 10)) + table
+    encoded += struct.pack("<H?QHIB??", 3, True, 7, 2, 5, 1, False, True)
+    assert probe.encode() == encoded
+    assert (HealthProbe.decode(encoded), HealthProbe.decode(encoded).nodes) == (probe, table)
+    assert HealthProbe.decode(encoded[:-1]) is None
 
 
 # -- how a leader reacts ---------------------------------------------------------------------------

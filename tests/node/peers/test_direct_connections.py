@@ -1,4 +1,4 @@
-"""Direct TLS connections between nodes: framing, authentication and fallback to gRPC streams."""
+"""Direct TLS connections between nodes: framing, authentication and reconnection."""
 
 import asyncio
 import contextlib
@@ -33,15 +33,11 @@ from tallystick_node.peers import direct_connections as peer_links
 from tallystick_node.peers import handshake, transport
 from tallystick_node.peers.direct_connections import (
     DirectConnection,
-    DirectConnectionRejectedError,
     OutboundConnection,
 )
-from tallystick_node.peers.grpc_streams import GrpcStream
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.peer_listener import PeerPort
-from tallystick_node.peers.transport import PeerStream
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_proto.transport import tls as secure_transport
 
@@ -107,40 +103,6 @@ async def test_no_message_is_delivered_after_close():
     link._on_message = taken.append
     link.data_received(b"")
     assert taken == []
-
-
-async def test_older_peer_falls_back_to_grpc_streams(cluster, monkeypatch):
-    """During an upgrade, nodes of an earlier release do not understand the connection preface.
-
-    The test also delays their responses, as on a slow network.
-    """
-    relay = PeerPort._relay
-
-    async def relay_late(port, connection):
-        await asyncio.sleep(0.2)
-        await relay(port, connection)
-
-    monkeypatch.setattr(PeerPort, "_relay", relay_late)
-    monkeypatch.setattr(Handshakes, "verify_sender", lambda *_: 0)
-    await cluster.start()
-    with pytest.raises(DirectConnectionRejectedError):
-        await caller(cluster, 1).open(2, cluster.addresses[2].peer)
-    blocks = await cluster.commit(3, records=2_000)
-    await cluster.until_all_have(blocks)
-    await cluster.until(
-        lambda: all(peer.connected for node in cluster.up for peer in node.running.status().peers)
-    )
-    leader = await cluster.leader()
-    other = cluster.followers()[0].raft_id
-    probe = HealthProbe.decode(await leader.running.connections.probe_health(other))
-    assert probe.preference.applied_index, "the report for the choice of a leader is missing"
-    # The nodes are upgraded one at a time, and each reconnects.
-    monkeypatch.undo()
-    late = cluster.followers()[0]
-    await late.stop()
-    blocks += await cluster.commit(1)
-    await late.start()
-    await cluster.until_all_have(blocks)
 
 
 async def test_peer_signs_checkpoint_on_request(cluster):
@@ -448,15 +410,6 @@ async def test_dial_falls_back_to_next_address_when_first_hangs(cluster, monkeyp
             each.close()
 
 
-async def test_listener_expecting_tls_first_rejects_direct_connection(cluster, monkeypatch):
-    """For example, a proxy that routes by the first TLS message."""
-    monkeypatch.setattr(peer_links, "LINK_ANSWER_S", 0.1)
-    async with await asyncio.start_server(lambda *_: None, "127.0.0.1", 0) as silent:
-        port = silent.sockets[0].getsockname()[1]
-        with pytest.raises(DirectConnectionRejectedError):
-            await caller(cluster, 3).open(1, f"127.0.0.1:{port}")
-
-
 async def test_inbound_connection_triggers_immediate_redial(cluster, monkeypatch):
     monkeypatch.setattr(transport, "RECONNECT_FIRST_S", 600.0)
     first, second = cluster.nodes[1], cluster.nodes[2]
@@ -490,22 +443,3 @@ async def test_connection_closes_at_tls_key_data_limit(cluster, monkeypatch):
     assert "the connection reached the data limit for its TLS keys" in {
         each.get("why") for each in logs
     }
-
-
-async def test_peer_that_missed_a_direct_connection_does_not_stay_on_grpc(cluster, monkeypatch):
-    dial, exchange_hello, greeted = PeerStream._dial, PeerStream._exchange_hello, set()
-
-    async def dial_once_greeted(stream):
-        if stream not in greeted:
-            raise DirectConnectionRejectedError
-        return await dial(stream)
-
-    async def greet(stream, *arguments):
-        await exchange_hello(stream, *arguments)
-        greeted.add(stream)
-
-    monkeypatch.setattr(PeerStream, "_dial", dial_once_greeted)
-    monkeypatch.setattr(PeerStream, "_exchange_hello", greet)
-    await cluster.start()
-    await cluster.until(lambda: sum(stream.is_open for stream in greeted) == 12)
-    assert not any(isinstance(stream._connection, GrpcStream) for stream in greeted)

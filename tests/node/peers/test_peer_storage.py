@@ -15,7 +15,7 @@ def response(*, has_signed=False, fill=UsageLevel.LOW):
     """Returns a peer's probe response, as it arrives."""
     store = SimpleNamespace(has_signed=has_signed, disk_space=SimpleNamespace(fill=fill))
     sent = PeerStorage(0, store, lambda: MEMBERS, bool).with_report(HealthProbe(1, 1, 1))
-    return HealthProbe.decode(sent.encode() + sent.preference.encode())
+    return HealthProbe.decode(sent.encode())
 
 
 @pytest.mark.parametrize(

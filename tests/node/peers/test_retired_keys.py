@@ -17,7 +17,6 @@ from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.peers import connections, transport
-from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, NODES_FILE, create_seeds
 from tallystick_node.peers.wire import Hello, Refusal
@@ -31,13 +30,6 @@ async def cluster(tmp_path, monkeypatch):
     made = Cluster(tmp_path)
     yield made
     await made.stop()
-
-
-@pytest.fixture(params=["links", "streams"])
-def _either_way(request, monkeypatch):
-    """Runs with both direct connections and gRPC streams, since the peer can choose either."""
-    if request.param == "streams":
-        monkeypatch.setattr(Handshakes, "verify_sender", lambda *_: 0)
 
 
 async def start(cluster):
@@ -62,7 +54,6 @@ def change_keys(cluster, thief, **keys):
             node.running.connections.change_members(replace(membership, members=members, number=1))
 
 
-@pytest.mark.usefixtures("_either_way")
 async def test_peer_streams_close_when_keys_are_retired(cluster):
     thief = await start(cluster)
     others = [node for node in cluster.up if node is not thief]
@@ -117,7 +108,7 @@ def table(keys, next_keys):
 
 @pytest.mark.parametrize("heard", ["only the order", "from a peer, then from its log"])
 async def test_lagging_node_connects_to_peer_with_rotated_keys(cluster, heard):
-    """Neither node has its genesis keys, so they cannot fall back to gRPC streams."""
+    """Neither node has its genesis keys."""
     lagging, changed, _ = cluster.nodes.values()
     before = {node.raft_id: new_keys(cluster, node) for node in cluster.nodes.values()}
     after = before | {changed.raft_id: new_keys(cluster, changed)}
@@ -150,7 +141,6 @@ async def test_late_response_from_retired_key_is_ignored(cluster, monkeypatch):
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("_either_way")
 async def test_rejection_from_retired_key_does_not_stop_node(cluster, monkeypatch):
     """With valid keys, a peer's report of another incarnation would stop the node."""
     thief = await start(cluster)
@@ -197,4 +187,4 @@ async def test_rejection_from_retired_key_counts_only_at_recorded_address(addres
     stream._has_expected_key.return_value = False
     greeting = AsyncMock(side_effect=transport.PeerRefusalError(Refusal.UNKNOWN_PEER, "who?"))
     with pytest.raises(transport.PeerRefusalError if is_believed else transport._PeerMismatchError):
-        await transport.PeerStream._exchange_hello(stream, Mock(), greeting())
+        await transport.PeerStream._exchange_hello(stream, Mock(exchange_hello=greeting))

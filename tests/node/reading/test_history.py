@@ -1,4 +1,4 @@
-"""ListRecords, Watch and `tallystick history` on whole nodes with TLS, restarts included."""
+"""ListRecords, watches and `tallystick history` on whole nodes with TLS, restarts included."""
 
 import asyncio
 import json
@@ -17,12 +17,12 @@ from tests.node.history_tools import (
     pay,
     pay_oneself,
 )
-from tests.node.history_world import PATH, GrownNode, grown_world
+from tests.node.history_world import GrownNode, grown_world
 from tests.tiers import first_in_ci
 
 from tallystick import HistoryFilter, HistoryRecord, Outcome, SigningKey, errors
 from tallystick.keys.keyfile import new_key_file, write_key_file
-from tallystick.transport.nodes import ReadMethod
+from tallystick.transport.nodes import WATCH_CHANGES
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, CardId, NameId, TimestampNs
 from tallystick_ledger.records import (
@@ -44,6 +44,7 @@ from tallystick_node.clients.access import Reader
 from tallystick_node.reading import history_pages as history_reads
 from tallystick_node.reading import watch_dispatcher
 from tallystick_proto.v1 import ledger_pb2 as pb
+from tallystick_proto.v1.changes_pb2 import ListChangesRequest, ListChangesResponse
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
@@ -444,16 +445,16 @@ async def test_watch_on_unauthorized_account_stays_empty(
     world: GrownNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch_dispatcher, "WATCH_PROGRESS_S", 0.0)
-    request = pb.WatchRequest(account=world.alice, from_sequence=1).SerializeToString()
+    request = ListChangesRequest(accounts=world.alice, from_sequence=1).SerializeToString()
     expiry = TimestampNs(time.time_ns() + 30_000_000_000)
     key = world.market.stranger.key
-    token = sign(key, world.client.ledger_id, PATH + "Watch", request, expiry).encode()
+    token = sign(key, world.client.ledger_id, WATCH_CHANGES.path, request, expiry).encode()
     credentials = grpc.ssl_channel_credentials(world.layout.ca_pem)
     async with aio.secure_channel(world.layout.endpoints[0], credentials) as channel:
-        ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(PATH + "Watch")
+        ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(WATCH_CHANGES.path)
         call = ask(request, timeout=30, metadata=((METADATA_KEY, token),))
         for _ in range(3):
-            answer = pb.WatchResponse.FromString(await call.read())  # type: ignore[arg-type]
+            answer = ListChangesResponse.FromString(await call.read())  # type: ignore[arg-type]
             assert (answer.records, answer.effects) == (b"", b"")
             assert answer.next_sequence >= world.expiry
         call.cancel()
@@ -478,8 +479,8 @@ async def test_number_of_open_watches_is_capped(
     world: GrownNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(world.node.connections.capacities[Pool.WATCHES], "size", 0)
-    method, request = ReadMethod(PATH + "Watch", bytes), pb.WatchRequest(account=world.alice)
-    watch = world.client._connection.reader.stream(method, request, world.market.alice.key)
+    request = ListChangesRequest(accounts=world.alice)
+    watch = world.client._connection.reader.stream(WATCH_CHANGES, request, world.market.alice.key)
     with pytest.raises(errors.ConnectionFailed, match="too many open watches"):
         await anext(watch)
 

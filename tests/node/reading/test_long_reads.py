@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 ELSEWHERE: Final = {
     "/tallystick.v1.Monitoring/GetQuotas",
     "/tallystick.v1.Idempotency/FindRecords",
-    *("GetEnvelope", "ListRecords", "Watch", "GetReceipt", "GetLabels"),
+    *("GetEnvelope", "ListRecords", "GetReceipt", "GetLabels"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
     *("GetEpochSignature", "GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),
     *(f"/tallystick.v1.Changes/{x}" for x in ("GetPosition", "ListChanges", "WatchChanges")),

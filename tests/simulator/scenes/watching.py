@@ -8,8 +8,8 @@ from tests.simulator.simulation import Simulation
 from tests.simulator.watchers import Watchers
 
 from tallystick.errors import ConnectionFailed
-from tallystick.transport.nodes import ReadMethod
-from tallystick_proto.v1.ledger_pb2 import WatchRequest, WatchResponse
+from tallystick.transport.nodes import WATCH_CHANGES
+from tallystick_proto.v1.changes_pb2 import ListChangesRequest
 
 
 async def _watchers(simulation: Simulation, account_count: int = 3) -> Watchers:
@@ -63,11 +63,11 @@ async def a_watched_node_is_cut_off(simulation: Simulation) -> None:
 
 
 async def a_raw_watch_is_cut_off(simulation: Simulation) -> None:
-    """`Ledger.Watch` ends with an error, instead of reporting progress without the payments."""
+    """`WatchChanges` ends with an error, instead of reporting progress without the payments."""
     party, follower = simulation.customers.parties[1], (await simulation.followers())[0]
     reader = simulation.client(party.signer, follower)._connection.reader
-    method = ReadMethod("/tallystick.v1.Ledger/Watch", WatchResponse.FromString)
-    responses = reader.stream(method, WatchRequest(account=party.account), party.signer.key)
+    request = ListChangesRequest(accounts=party.account)
+    responses = reader.stream(WATCH_CHANGES, request, party.signer.key)
     await anext(responses)
     simulation.network.isolate(follower.raft_id, list(simulation.nodes))
     try:
