@@ -34,8 +34,6 @@ _OPTIONAL_PACKAGES: Final = (
     "tallystick_demo",
     "tallystick_loadtests",
 )
-# Earlier names of subcommands. They still work, but `--help` does not list them.
-_OLD_NAMES: Final = {"order": "proposal"}
 # Commands that new users guess, and that no similar spelling would lead to.
 _GUESSES: Final = {
     "balance": "account show ACCOUNT",
@@ -309,8 +307,6 @@ class LazyGroup(TyperGroup):
         for title, panel in panels().items():
             for name, entry in panel.items():
                 self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)
-        for name in _OLD_NAMES:
-            self.commands[name] = TyperCommand(name, hidden=True)
 
     def parse_args(self, ctx: "Context", args: list[str]) -> list[str]:
         with importing():  # typer loads pydantic for the first option that it validates
@@ -338,6 +334,6 @@ class LazyGroup(TyperGroup):
         if args[0] in _GUESSES and not ctx.resilient_parsing:
             ctx.fail(f"No such command {args[0]!r}. Did you mean '{_GUESSES[args[0]]}'?")
         name, command, rest = super().resolve_command(ctx, args)
-        if name is not None and (current := _OLD_NAMES.get(name, name)) in entries():
-            command = load(current, *rest[:1])
+        if name is not None and name in entries():
+            command = load(name, *rest[:1])
         return name, command, rest

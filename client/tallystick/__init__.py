@@ -81,7 +81,6 @@ _NAMES: Final = {
     "tallystick.reading.envelope_lookup": "EnvelopeInfo Presence",
     "tallystick.reading.audit_log": "AuditRead OperatorAct ReadsPage",
     "tallystick.results": "Created Receipt RecordResult",
-    "tallystick.transport.retry": "Surroundings",
     "tallystick.holding.sizing": "PastCaptures RollingP95 Sizing WorstCase",
     "tallystick.resources.limits": "LimitOf",
     "tallystick.reading.powers": "Powers",

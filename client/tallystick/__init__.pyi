@@ -189,7 +189,6 @@ from tallystick.results import Receipt as Receipt
 from tallystick.results import RecordResult as RecordResult
 from tallystick.transport.bulk_submit_stream import MessageOutcome as MessageOutcome
 from tallystick.transport.bulk_submit_stream import SubmitStream as SubmitStream
-from tallystick.transport.retry import Surroundings as Surroundings
 from tallystick.x402 import X402Offer as X402Offer
 from tallystick.x402 import X402Payment as X402Payment
 from tallystick.x402 import X402Scheme as X402Scheme

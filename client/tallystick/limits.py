@@ -136,8 +136,6 @@ KEY_LOOKUP_TIMEOUT_S: Final = 5.0
 MAX_NAMES_PER_READ: Final = 1_024
 # Above this count, names are found by listing all names instead of by individual lookups.
 MAX_NAMES_ASKED_ALONE: Final = 16
-# Unused: the cache is now limited by MAX_LINES_KEPT.
-MAX_CARDS_KEPT: Final = 64
 # The maximum number of price lines in the rate card cache: a few dozen megabytes.
 MAX_LINES_KEPT: Final = 65_536
 # The signing keys that a client keeps after the program has dropped them, at about 1 kB each.
@@ -300,8 +298,6 @@ CHECK_INTERVAL_S: Final = 0.005
 # In each such period, a client looks for the grants of this many payers whose holds have grown.
 SUBSIDY_CHECK_EVERY_S: Final = 600.0
 MAX_SUBSIDY_CHECKS: Final = 1_000
-# No longer used, but a released name.
-UNKNOWN_HOLD_LIFETIME_S: Final = 400 * 86_400
 # The entries in each cache of prepared terms or prices. A full cache starts again.
 MAX_PREPARED: Final = 256
 # How fast other clients are assumed to use up a payee's quota between two reads of it.

@@ -77,8 +77,8 @@ class Rules:
     nodes_change: bool
     mandates_hold: bool
     holds_cross: bool
-    issuers_are_bounded: bool = False
-    signatures_are_revocable: bool = False
+    issuers_are_bounded: bool
+    signatures_are_revocable: bool
 
     @classmethod
     def of(cls, version: int) -> Self:

@@ -12,7 +12,6 @@ from typing import Final
 from tallystick_ledger import limits
 from tallystick_ledger.ids import NS_PER_S, ZONE_DOMAIN, LedgerId, TimestampNs, ZoneId
 
-SECOND_NS: Final = NS_PER_S  # a released name
 DAY_S: Final = 86_400
 DAY_NS: Final = DAY_S * NS_PER_S
 

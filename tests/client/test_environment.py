@@ -3,7 +3,6 @@
 from pathlib import Path
 from random import Random
 
-import tallystick
 from tallystick import Environment, Signer, SigningKey, make_exchange_quote, make_quote
 from tallystick.building.draft import Draft
 from tallystick.keys.keyfile import existing_or_new
@@ -37,6 +36,5 @@ def test_same_environment_produces_identical_output(tmp_path: Path) -> None:
     assert len(set(one)) == len(one)
 
 
-def test_surroundings_is_an_alias_of_environment() -> None:
-    assert tallystick.Surroundings is Environment
+def test_the_default_randomness_gives_a_key() -> None:
     assert SigningKey(Environment().random_bytes(32))

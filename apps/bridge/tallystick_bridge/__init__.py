@@ -18,6 +18,4 @@ docs/guides/cross-ledger.md for usage, and `payment_worker.py` for why no paymen
 from tallystick_bridge.relayer import Relayer, run
 from tallystick_bridge.settings import Settings
 
-Agent = Relayer  # legacy alias, its name until 0.3
-
-__all__ = ["Agent", "Relayer", "Settings", "run"]
+__all__ = ["Relayer", "Settings", "run"]

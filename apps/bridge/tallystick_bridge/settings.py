@@ -20,9 +20,8 @@ against the ledgers.
 """
 
 from collections import Counter
-from operator import attrgetter
 from pathlib import Path
-from typing import Annotated, ClassVar, Final, Self
+from typing import Annotated, Final, Self
 
 from pydantic import (
     AfterValidator,
@@ -129,11 +128,6 @@ class RouteSettings(Section):
         default=limits.DEFAULT_MARGIN_HOURS, ge=limits.MIN_MARGIN_S / 3_600, allow_inf_nan=False
     )
     open: bool = True
-
-    # Legacy names, used until 0.3.
-    most: ClassVar = property(attrgetter("max_amount"))
-    least: ClassVar = property(attrgetter("min_amount"))
-    most_under_way: ClassVar = property(attrgetter("max_in_flight"))
 
     @property
     def ledgers(self) -> tuple[str, str]:

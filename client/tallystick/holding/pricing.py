@@ -7,7 +7,6 @@ from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId, TimestampNs
 from tallystick_ledger.records import CardTerms, Overrun, ServedUsage, SignedQuote
-from tallystick_ledger.state_rows import TermsRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +61,3 @@ def mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
             "A hold under a mandate requires pricing terms.", advice="Pass terms=..."
         )
     return build(replace, terms, mandate=mandate)
-
-
-def tariff_of(terms: CardTerms | TermsRow, since_ns: TimestampNs) -> HoldPricing:
-    return HoldPricing(
-        terms.card,
-        terms.model,
-        terms.overrun,
-        terms.debt_limit,
-        since_ns,
-        terms.tiers,
-        terms.regions,
-    )

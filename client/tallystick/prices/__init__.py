@@ -43,15 +43,12 @@ from tallystick.prices.rate_card import Card, Served
 from tallystick.prices.time_windows import ALWAYS, Window
 from tallystick.prices.usage import Usage, parse_usage
 
-Book = PriceCatalog  # the class's name before 0.3
-
 __all__ = [
     "ALWAYS",
     "ANY",
     "METERS",
     "STANDARD",
     "Action",
-    "Book",
     "BookUnreadable",
     "Bundled",
     "Card",

@@ -24,7 +24,6 @@ from tallystick.prices.limits import (
 from tallystick.prices.meters import DOCUMENTED, SAME_AS, Group, Meter
 from tallystick.prices.price_lines import ANY, STANDARD, LineFlag, PriceLine
 from tallystick.prices.time_windows import ALWAYS, WHOLE_WEEK, WeekSet
-from tallystick.texts.pickled_state import restore_with_defaults
 
 TOKENS: Final = (Group.INPUT_TOKENS, Group.OUTPUT_TOKENS)
 # Meters whose unit prices are as small as those of tokens.
@@ -55,8 +54,6 @@ class ImportPolicy:
     same_as_parents: bool = False
     as_written: bool = False
     round_noise: bool = False
-
-    __setstate__ = restore_with_defaults
 
 
 @dataclass(frozen=True, slots=True)

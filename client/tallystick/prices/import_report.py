@@ -9,8 +9,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 
-from tallystick.texts.pickled_state import restore_with_defaults
-
 
 class Action(Enum):
     REFUSED = "refused"
@@ -144,8 +142,6 @@ class ImportReport:
     _listings: dict[str, _Listing] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
-
-    __setstate__ = restore_with_defaults
 
     def note(
         self,

@@ -100,8 +100,7 @@ class Usage:
 
     def _stated_counts(self) -> dict[Meter, int]:
         """Returns the counts, including those that were given as zero."""
-        zero_meters = getattr(self, "_zero_meters", ())  # an earlier release's pickle has none
-        return dict.fromkeys(zero_meters, 0) | self._counts
+        return dict.fromkeys(self._zero_meters, 0) | self._counts
 
     @property
     def input_length(self) -> int:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from tallystick.reading.quotas import Quota, decode_quota
-from tallystick.texts.pickled_state import restore_with_defaults
 from tallystick_proto.v1 import monitoring_pb2
 
 
@@ -77,8 +76,6 @@ class HealthDetails:
     capacity: NodeCapacity | None = None
     backup_outdated: bool = False
     old_log: OldLogStatus | None = None
-
-    __setstate__ = restore_with_defaults
 
 
 @dataclass(frozen=True, slots=True)

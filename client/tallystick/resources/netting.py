@@ -11,13 +11,12 @@ settlement until the issuer calls `fail_member`.
 """
 
 from tallystick.building.draft import build, require_amount
-from tallystick.errors import InvalidArgument, NettingRefused
+from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.netting_state import NettingState
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.results import Receipt
-from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.netting import positions_hash
 from tallystick_ledger.records import CreditLimit, Fail, Join, Settle, WindowClose
@@ -36,7 +35,7 @@ class Netting(Resource):
         *,
         signer: Signer | None = None,
         deadline_s: float | None = None,
-    ) -> Receipt | None:
+    ) -> Receipt:
         """Allows an account to join a deferred unit's netting, and sets its maximum debt.
 
         The account cannot owe anything until its owner joins. For an existing member, a lower
@@ -49,22 +48,15 @@ class Netting(Resource):
             signer: The unit's issuer.
             deadline_s: Timeout in seconds.
 
-        Returns:
-            The receipt, or None under rules version 1, where anyone can join with any debt limit.
-
         Raises:
             UnitNotFound: The unit does not exist, or the signer is not its issuer.
             AccountNotFound: The account does not exist.
             AccountRefused: The account is closed, in a different unit, or an issuance account.
+            NettingRefused: The ledger has rules version 1, where anyone can join unadmitted.
         """
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(maximum_debit))
-        try:
-            return await self._connection.send(record, signer, deadline_s)
-        except NettingRefused as error:
-            if error.refusal is Code.UNIT_DEFERRED:
-                return None
-            raise
+        return await self._connection.send(record, signer, deadline_s)
 
     async def join(
         self,

@@ -113,19 +113,12 @@ class Rules(Resource):
         followed = sorted((each.rules_version for each in nodes), reverse=True)
         return RulesState(followed[len(followed) // 2], nodes, silent)
 
-    async def approve(
-        self,
-        version: int,
-        *,
-        signer: Signer | SigningKey | None = None,
-        draft: bool = False,  # noqa: ARG002 - programs may pass it
-    ) -> Approval:
+    async def approve(self, version: int, *, signer: Signer | SigningKey | None = None) -> Approval:
         """Signs an operator's approval of a rules upgrade. Nothing is sent.
 
         Args:
             version: The next rules version.
             signer: A genesis operator. From version 3 on, any current operator.
-            draft: Ignored.
 
         Raises:
             InvalidArgument: The key is not an eligible operator's, or the version is unknown.

@@ -5,10 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tallystick import limits
-from tallystick.environment import Environment
 from tallystick_proto.backoff import Backoff
-
-Surroundings = Environment  # legacy alias
 
 
 def request_backoff(jitter: Callable[[], float]) -> Backoff:

@@ -313,9 +313,6 @@ def _succeed_fast_path(
     return True
 
 
-settle = apply_response  # legacy alias
-
-
 def is_done(outcome: Verdict) -> TypeGuard[Receipt]:
     """Whether an outcome is a receipt with no rejected records."""
     return isinstance(outcome, Receipt) and (not outcome.result_bytes or not any(outcome.refusals))

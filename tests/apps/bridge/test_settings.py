@@ -27,7 +27,7 @@ def test_old_names_of_amount_settings_still_work():
     old = {"most": "9 CNY", "least": "1 CNY", "most_under_way": "90 CNY"}
     route = validate_settings(RouteSettings, accounts | old, "bridge.toml")
     assert route == validate_settings(RouteSettings, accounts | new, "bridge.toml")
-    assert {name: getattr(route, name) for name in old | new} == old | new
+    assert {name: getattr(route, name) for name in new} == new
     with pytest.raises(ConfigurationError, match="most"):
         validate_settings(RouteSettings, accounts | new | {"most": "8 CNY"}, "bridge.toml")
 

@@ -84,7 +84,7 @@ def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_ledger_upgrades_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
     assert "all nodes support version 3" in run("rules", "show").out
-    first = run("rules", "upgrade", FILE, "--draft")  # accepted but ignored
+    first = run("rules", "upgrade", FILE)
     assert f"`tallystick rules upgrade {FILE}`" in first.out
     cluster.nodes[1].newest_rules = 2  # as reported by a node that only knows a draft
     early = run("rules", "upgrade", FILE, "-k", "second")
@@ -126,7 +126,7 @@ def test_revoked_key_approval_also_needs_current_operators(
         file = read_key_file(tmp_path / "keys" / "dora.key")
         assert file.principal is not None
         dora = Signer(file.key, file.principal)
-        joined = client.rules.approve(3, draft=True, signer=dora)
+        joined = client.rules.approve(3, signer=dora)
         assert client.rules.upgrade(3, [second, third, joined]).version == 3
 
 
@@ -253,7 +253,6 @@ def test_pending_proposal_is_listed_and_signed(
     assert auditor in cluster.ledger.state.keys
     gone = run("proposal", "sign", number, "-k", "third")
     assert (gone.exit_code, f"No pending proposal {number}" in gone.err) == (2, True)
-    assert run("order", "list", "--json").json == run("proposal", "list", "--json").json
     assert (
         run("proposal", "list", "-k", "auditor").out == "0 proposals waiting for more signatures.\n"
     )

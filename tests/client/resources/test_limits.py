@@ -9,9 +9,8 @@ from tests.client.fake_node import OPERATOR
 
 from tallystick import LimitOf, Signer, SigningKey, errors
 from tallystick.texts import zone_tables
-from tallystick_ledger.ids import TimestampNs, operator_principal
+from tallystick_ledger.ids import NS_PER_S, TimestampNs, operator_principal
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
-from tallystick_ledger.time_zones import SECOND_NS
 
 AGENT, TOOL = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
 
@@ -39,7 +38,7 @@ async def test_limit_exceeded_error_identifies_the_limit(market: Market) -> None
     (row,) = await client.limits()
     assert (row.amount, row.used) == (100, 60)
     assert error.resets_at_ns is not None
-    assert 0 <= error.resets_at_ns - row.ends_at_ns < SECOND_NS
+    assert 0 <= error.resets_at_ns - row.ends_at_ns < NS_PER_S
     assert error.resets_in_s > 0
     assert error.message.startswith("The daily limit of a parent key would be exceeded.")
     assert re.search(r"It resets at 20\d\d-\d\d-\d\d 00:00 UTC\.$", error.message)
@@ -115,14 +114,14 @@ async def test_zones_are_published_read_and_used(market: Market) -> None:
     assert (row.version, row.table) == (1, table)
     await client.limits.set(of, unit, 9, LimitWindow.MONTH, zone="Asia/Shanghai")
     (limit,) = await client.limits()
-    assert (limit.ends_at_ns // SECOND_NS + 28_800) % 86_400 == 0
+    assert (limit.ends_at_ns // NS_PER_S + 28_800) % 86_400 == 0
 
 
 def test_zone_tables_match_tz_database_transitions() -> None:
     since, until = datetime(2026, 1, 1, tzinfo=UTC), datetime(2027, 1, 1, tzinfo=UTC)
     table = zone_tables.make("Europe/Berlin", since, until)
     spring, autumn = (
-        TimestampNs(int(datetime(2026, *day, 1, tzinfo=UTC).timestamp()) * SECOND_NS)
+        TimestampNs(int(datetime(2026, *day, 1, tzinfo=UTC).timestamp()) * NS_PER_S)
         for day in ((3, 29), (10, 25))
     )
     assert table.first_offset_s == 3_600

@@ -112,5 +112,7 @@ async def test_joining_needs_issuer_admission_except_under_rules_version_1(marke
     with pytest.raises(errors.AccountRefused):
         await client.netting.admit(ring.unit, market.payer_account, 1)
     market.cluster.ledger.state.rules = Rules.of(1)
-    assert await client.netting.admit(ring.unit, ring.mine, 1) is None
+    with pytest.raises(errors.NettingRefused) as caught:
+        await client.netting.admit(ring.unit, ring.mine, 1)
+    assert caught.value.code == "UNIT_DEFERRED"
     await client.netting.join(ring.mine, market.payer_account, 501)

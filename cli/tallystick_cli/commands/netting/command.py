@@ -87,12 +87,10 @@ def _admit(opened: Session, unit: UnitId, steps: int, member: AccountId) -> Repo
     receipt = opened.client.netting.admit(unit, member, steps)
     maximum = opened.format_amount(steps, unit)
     did = f"{name} may join, and owe up to {maximum}."
-    if receipt is None:
-        did = f"{name} can join without admission: this ledger uses rules version 1."
     data = {
         "account": member.hex(),
         "maximum_debit": str(steps),
-        "receipt": receipt and receipt_data(receipt),
+        "receipt": receipt_data(receipt),
     }
     command = f"tallystick netting join {name} {_settlement_name(opened, unit, name)} {maximum}"
     return Report(data, did, [("next", f"To join, the owner of {name} runs:")], commands=[command])

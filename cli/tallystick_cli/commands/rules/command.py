@@ -71,8 +71,6 @@ def upgrade(
         Path | None,
         typer.Argument(help="File that collects the approvals, if several operators must approve."),
     ] = None,
-    # accepted for compatibility with existing scripts
-    _draft: Annotated[bool, typer.Option("--draft", hidden=True)] = False,
     lost: Annotated[
         list[int] | None,
         typer.Option(
