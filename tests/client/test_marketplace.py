@@ -58,7 +58,7 @@ def test_template_parses_as_a_valid_plan(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "told"),
     [
-        ("[names]", "[names", "line 2, column 7: missing ] after the section name"),
+        ("[names]", "[names", "line 2, column 7"),
         ("meters =", "words =", "line 3: names.words is unknown"),
         ("meters =", "meter =", "line 3: names.meter is unknown; did you mean meters?"),
         ('["input"]', "[7]", "line 3: names.meters[0] must be a string in quotes, not 7"),

@@ -140,7 +140,7 @@ def test_environment_overrides_config_file(tmp_path: Path, monkeypatch: pytest.M
         (MINIMAL + "\n[log]\nlevel = 'loud'\n", "log.level must be 'debug', 'info'"),
         (MINIMAL.replace("raft_id = 2\n", ""), "raft_id is missing"),
         (MINIMAL + "\n[raft]\nheartbeat_ticks = 20\n", "line 14: raft must have heartbeat_ticks"),
-        ("raft_id = ", r"node\.toml: line 1, column 10: missing or invalid value"),
+        ("raft_id = ", r"node\.toml: line 1, column 10"),
         ("raft_id = " + "[" * 5_000, "node.toml"),
     ],
 )

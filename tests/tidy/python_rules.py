@@ -152,7 +152,7 @@ _NODE: Final = frozenset(
 )
 _CLUSTER: Final = frozenset({"psutil", "rich", "typer"})
 THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
-    "tallystick_ledger": frozenset({"nacl"}),
+    "tallystick_ledger": frozenset({"nacl", "webencodings"}),
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_cli": _SDK | _COMMAND_LINE | {"h11", "pyarrow"},
     "tallystick_node": _SDK | _NODE,

@@ -18,7 +18,7 @@ from tallystick_cli.support.formatting import counted, moment
 from tallystick_cli.support.options import JsonOption, Options
 from tallystick_cli.support.output import CommandFailed, Report, Table
 from tallystick_ledger.config.settings import format_validation_error
-from tallystick_ledger.config.toml_json_parsing import json_error, parse_json
+from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.state_rows import ZoneRow
@@ -145,9 +145,7 @@ def _read(path: Path) -> tuple[str, ZoneTable]:
     except SavedTextError as error:
         found = f"{path}: {error}"
     except ValidationError as error:
-        found = format_validation_error(
-            _ZoneFile, error.errors(), path=path, text=text, error_at=json_error
-        )
+        found = format_validation_error(_ZoneFile, error.errors(), path=path)
     else:
         transitions = tuple((TimestampNs(at), offset) for at, offset in read.transitions)
         ends = TimestampNs(read.from_ns), TimestampNs(read.horizon_ns)

@@ -24,7 +24,6 @@ from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 
 _GZIP: Final = b"\x1f\x8b"
-_SPREADSHEETS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 
 
 class Bundled(Enum):
@@ -73,12 +72,6 @@ def import_book(
     Raises:
         BookUnreadable: The content is not a valid price catalog.
     """
-    if content.startswith(_SPREADSHEETS):
-        raise BookUnreadable(
-            "Unsupported price list format: the file is a spreadsheet (xlsx, xls or ods) or a "
-            "ZIP file.",
-            advice='Open it and save it as "CSV UTF-8".',
-        )
     try:
         text = decode_text(content)
         if is_table(text):

@@ -53,7 +53,7 @@ from tallystick.prices.table_units import (
     title_units,
 )
 from tallystick.texts.amounts import format_amount, parse_amount
-from tallystick.texts.csv_tables import split_rows
+from tallystick.texts.csv_tables import CsvTable, read_csv
 from tallystick_ledger.config.toml_json_parsing import parse_toml, toml_error
 from tallystick_ledger.errors import SavedTextError
 
@@ -61,7 +61,6 @@ NAME: Final = "table"
 _FREE: Final = frozenset({"free", "免费"})
 _DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH}" * 2, "/"})
 _NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
-_DELIMITERS: Final = ",;\t|"
 _TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
 # Matches any comma in a title, except a thousands separator as in "per 1,000 tokens".
 _CELL_BOUNDARY: Final = re.compile("(?<![0-9]),+|,+(?![0-9]{3}(?![0-9]))")
@@ -433,11 +432,12 @@ def _toml_error_factory(text: str, model: str) -> _Complain:
 
 
 def _from_csv(text: str) -> _PriceTable:
-    delimiter, head, headings = _find_head(text)
+    found = _find_table(text)
+    delimiter, head = found.delimiter, found.header_line
+    headings = [parse_heading(cell) for cell in found.header]
     table = _PriceTable(has_commas=delimiter == ";")
-    rows = [(line, row) for line, row in _csv_rows(text, delimiter) if any(row) and line != head]
-    body = [(line, row) for line, row in rows if line > head]
-    titles = [(line, row) for line, row in rows if line < head]
+    titles = [*found.title_rows()]
+    body = [(line, [cell.strip() for cell in row]) for line, row in found.rows]
     if body and _is_unit_row(body[0][1]):  # the second line of two-line headings
         below = zip(headings, [*body.pop(0)[1], *[""] * len(headings)], strict=False)
         headings = [parse_heading(f"{each.text} {unit}".strip()) for each, unit in below]
@@ -532,35 +532,21 @@ def _parse_headings(
     return headings.index(model), columns
 
 
-def _find_head(text: str) -> tuple[str, int, list[Heading]]:
-    """Finds the header row and returns the delimiter, line number and headings."""
-    without_prices = None
-    for delimiter in _DELIMITERS:
-        for line, cells in _csv_rows(text, delimiter, strict=False):
-            if sum(map(bool, cells)) < 2 or max(map(len, cells)) > MAX_LABEL_CHARACTERS:
-                continue
-            headings = [parse_heading(cell) for cell in cells]
-            roles = {heading.role for heading in headings}
-            if roles >= {Role.MODEL, Role.PRICE}:
-                return delimiter, line, headings
-            if Role.MODEL in roles:
-                without_prices = without_prices or (delimiter, line, headings)
-    if without_prices is not None:
-        return without_prices
+def _find_table(text: str) -> CsvTable:
+    """Prefers a header with prices. The error about any other header names its unknown column."""
+    for roles in ({Role.MODEL, Role.PRICE}, {Role.MODEL}):
+        if found := read_csv(text, partial(_has_roles, roles)):
+            return found
     raise SavedTextError(
         "the file is neither a JSON price catalog nor a table with the headings model, input and "
         "output"
     )
 
 
-def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tuple[int, list[str]]]:
-    """Yields each CSV row's last line number and its stripped cells."""
-    try:
-        for line, cells in split_rows(text, delimiter, strict=strict, skip_spaces=False):
-            yield line, [cell.strip() for cell in cells]
-    except SavedTextError as error:
-        reason = f"the table's quotation marks do not match: {error.__cause__}"
-        raise SavedTextError(reason, error.line) from error
+def _has_roles(roles: set[Role], cells: Sequence[str]) -> bool:
+    if sum(map(bool, cells)) < 2 or max(map(len, cells)) > MAX_LABEL_CHARACTERS:
+        return False
+    return roles <= {parse_heading(cell).role for cell in cells}
 
 
 def _csv_error_factory(line: int) -> _Complain:

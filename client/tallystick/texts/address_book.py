@@ -307,50 +307,48 @@ def _parse(path: Path, text: str) -> AddressBook:
     Raises:
         SavedTextError: The structure is invalid. The message gives the location.
     """
-    book, sections = AddressBook(path), _require_object(text, (), parse_json(text), _SECTIONS)
+    book, sections = AddressBook(path), _require_object((), parse_json(text), _SECTIONS)
     units, accounts, principals = (
-        _require_object(text, (name,), sections.get(name, {})) for name in _SECTIONS
+        _require_object((name,), sections.get(name, {})) for name in _SECTIONS
     )
     for symbol, value in units.items():
         keys = ("units", symbol)
-        unit = _require_object(text, keys, value, ("id", "exponent"))
+        unit = _require_object(keys, value, ("id", "exponent"))
         exponent = unit.get("exponent")
         if type(exponent) is not int or not 0 <= exponent <= MAX_UNIT_EXPONENT:
             reason = f"must be a number from 0 to {MAX_UNIT_EXPONENT}"
-            raise json_error(text, (*keys, "exponent"), reason)
-        book.units[symbol] = UnitEntry(
-            UnitId(_parse_hex(text, (*keys, "id"), unit.get("id"))), exponent
-        )
+            raise json_error((*keys, "exponent"), reason)
+        book.units[symbol] = UnitEntry(UnitId(_parse_hex((*keys, "id"), unit.get("id"))), exponent)
     for name, value in accounts.items():
         keys = ("accounts", name)
-        account = _require_object(text, keys, value, ("id", "unit"))
+        account = _require_object(keys, value, ("id", "unit"))
         held = account.get("unit", "")
         if not isinstance(held, str):
-            raise json_error(text, (*keys, "unit"), "must be a unit's symbol in quotes")
-        raw = _parse_hex(text, (*keys, "id"), account.get("id"))
+            raise json_error((*keys, "unit"), "must be a unit's symbol in quotes")
+        raw = _parse_hex((*keys, "id"), account.get("id"))
         book.accounts[name] = AccountEntry(AccountId(raw), held.strip())
     for name, value in principals.items():
-        book.principals[name] = PrincipalId(_parse_hex(text, ("principals", name), value))
+        book.principals[name] = PrincipalId(_parse_hex(("principals", name), value))
     return book
 
 
 def _require_object(
-    text: str, keys: tuple[str, ...], value: object, known: Collection[str] = ()
+    keys: tuple[str, ...], value: object, known: Collection[str] = ()
 ) -> dict[str, Any]:
     """Returns `value` if it is a JSON object with only known keys, and raises otherwise.
 
     An empty `known` allows any key.
     """
     if not isinstance(value, dict):
-        raise json_error(text, keys, "must be an object: { }")
+        raise json_error(keys, "must be an object: { }")
     for key in value:
         if known and key not in known:
-            raise json_error(text, (*keys, key), f"is unknown{did_you_mean(key, known)}")
+            raise json_error((*keys, key), f"is unknown{did_you_mean(key, known)}")
     return value
 
 
-def _parse_hex(text: str, keys: tuple[str, ...], value: object) -> bytes:
+def _parse_hex(keys: tuple[str, ...], value: object) -> bytes:
     plain = digits_of(value) if isinstance(value, str) else ""
     if not _HEX_ID.fullmatch(plain):
-        raise json_error(text, keys, "must be an id: 32 hexadecimal digits in quotes")
+        raise json_error(keys, "must be an id: 32 hexadecimal digits in quotes")
     return bytes.fromhex(plain)

@@ -1,15 +1,15 @@
 """Reads text files with size limits, and writes them atomically.
 
-Reads use `tallystick_ledger.config.text_files`, which tolerates editors' encodings and reports
-where an error is. A write leaves either the old file or the new one, even after a power failure.
-Commands hold a file's lock while they modify it.
+Reads decode with `tallystick_ledger.config.text_files`, and their errors name the file. A write
+leaves either the old file or the new one, even after a power failure. Commands hold a file's lock
+while they modify it.
 """
 
 import secrets
 import shutil
 import stat
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -31,16 +31,15 @@ def read_text(
     *,
     max_bytes: int = MAX_BYTES,
     error_type: type[TallystickError] = ConfigurationError,
-    fallback: Callable[[bytes], str] | None = None,
 ) -> str:
     """Reads a text file of at most `max_bytes`, or raises `error_type`.
 
-    Use `InvalidArgument` for a command-line argument. `fallback` decodes a file that is not UTF-8.
+    Use `InvalidArgument` for a command-line argument.
 
     Raises:
         TallystickError: The file cannot be read or is not text. The message gives the location.
     """
-    return _read(path, lambda data: decode_text(data, fallback), max_bytes, error_type)
+    return _read(path, decode_text, max_bytes, error_type)
 
 
 def decode(data: bytes) -> str:
@@ -153,15 +152,3 @@ def _read(
         raise error_type(f"{path} cannot be read: {error.strerror}.") from error
     except SavedTextError as error:
         raise error_type(f"{path} cannot be read: {error}.") from error
-
-
-def find_header(
-    lines: Iterable[str], is_required: Callable[[str], bool]
-) -> tuple[int, str, list[str]] | None:
-    """Returns the index, delimiter and cells of a table's first line with a required heading."""
-    for number, line in enumerate(lines):
-        delimiter = max(",;\t|", key=line.count)
-        cells = [each.strip().strip('"').strip() for each in line.split(delimiter)]
-        if any(map(is_required, cells)):
-            return number, delimiter, cells
-    return None

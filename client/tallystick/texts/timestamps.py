@@ -12,7 +12,6 @@ date is always valid. Results are exact Unix nanoseconds. Zones come from `time_
 """
 
 import re
-from collections.abc import Mapping
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from typing import Final
@@ -23,18 +22,18 @@ from tallystick_ledger.ids import NS_PER_S, TimestampNs
 
 LAST_NS: Final = 2**63 - 1  # the year 2262; later dates, often used for "never", are clamped
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - local times are counted from it, too
-_INSTANT: Final = re.compile(
+# `fromisoformat` alone would drop nanoseconds, and read a date's offset as a time of day.
+_PARTS: Final = re.compile(
     r"""
-    (?: (?P<year>\d{4}) - (?P<month>\d{1,2}) - (?P<day>\d{1,2}) | (?P<days>\d{8}) )
-    (?: (?P<day_offset> Z | UTC | [+-]\d\d:\d\d )
-      | (?:T|\s+)
-        (?: (?P<hour>\d{1,2}) : (?P<minute>\d{1,2}) (?: : (?P<second>\d{1,2}) )?
-          | (?P<clock>\d{4}|\d{6}) )
-        (?: [.,] (?P<fraction>\d{1,9}) )?
-        \s* (?P<offset> Z | UTC | [+-]\d\d (?: :?\d\d (?: :?\d\d )? )? )?
-    )?""",
-    re.ASCII | re.IGNORECASE | re.VERBOSE,
+    (?P<day> \d{4}-\d\d?-\d\d? | \d{8} )
+    (?: (?:T|\s+) (?P<clock> \d\d?(?::\d\d?){1,2} | \d{4} | \d{6} )
+        (?: [.,] (?P<fraction>\d{1,9}) )? \s*
+      | (?= $ | Z | UTC | [+-]\d\d:\d\d$ ) )
+    (?P<offset> Z | UTC | [+-]\d\d(?::?\d\d){0,2} )?""",
+    re.ASCII | re.VERBOSE,
 )
+# Spreadsheets write 9:05 for 09:05.
+_BEFORE_SINGLE_DIGIT: Final = re.compile(r"(?<!\d)(?=\d(?!\d))")
 # Unix times until 2033. Later ones start with 20 and could be mistaken for a date.
 _SINCE_1970: Final = re.compile(
     r"(1\d{9}) (?: ((?:\d{3}){0,3}) | [.,](\d{1,9}) )", re.ASCII | re.VERBOSE
@@ -56,23 +55,23 @@ def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
     if counted := _SINCE_1970.fullmatch(text.strip()):
         digits, more, fraction = counted.groups(default="")
         return TimestampNs(int(digits + (more or fraction).ljust(9, "0")))
-    match = _INSTANT.fullmatch(text.strip())
+    match = _PARTS.fullmatch(text.strip().upper())
     if match is None:
         raise InvalidArgument(f"Invalid date: {text!r}.", advice=_ADVICE)
-    found = match.groupdict(default="")
-    offset = found["offset"] or found["day_offset"]
+    day, clock, fraction, offset = match.groups(default="")
+    written = f"{day}T{clock or '00:00'}{offset.replace('UTC', 'Z')}"
     try:
-        local = _naive_datetime(found)
-        zone = _fixed_offset_zone(offset) if offset else zone
+        parsed = datetime.fromisoformat(_BEFORE_SINGLE_DIGIT.sub("0", written))
     except ValueError as error:
         raise InvalidArgument(f"Invalid date {text!r}: {error}.", advice=_ADVICE) from error
-    if found["hour"] or found["clock"]:
+    local, zone = parsed.replace(tzinfo=None), parsed.tzinfo or zone
+    if clock:
         _require_unambiguous(text.strip(), local, zone)
     since = local - _EPOCH - _offset(local, zone)
     seconds = since.days * 86_400 + since.seconds
     if seconds < 0:
         raise InvalidArgument(f"Invalid date: {text!r} is before 1970.", advice=_ADVICE)
-    return TimestampNs(min(seconds * NS_PER_S + int(found["fraction"].ljust(9, "0")), LAST_NS))
+    return TimestampNs(min(seconds * NS_PER_S + int(fraction.ljust(9, "0")), LAST_NS))
 
 
 def parse_zone(name: str) -> tzinfo:
@@ -110,39 +109,6 @@ def month_of(at_ns: int, zone: tzinfo = UTC) -> tuple[TimestampNs, TimestampNs]:
     first = in_zone(at_ns, zone).date().replace(day=1)
     following = (first + timedelta(days=32)).replace(day=1)
     return start_of(first, zone), start_of(following, zone)
-
-
-def _naive_datetime(found: Mapping[str, str]) -> datetime:
-    """Builds a naive datetime from the fields of a timestamp's regex match.
-
-    Raises:
-        ValueError: The date or time is out of range.
-    """
-    days, clock = found["days"], found["clock"]
-    year, month, day = (
-        (days[:4], days[4:6], days[6:]) if days else (found["year"], found["month"], found["day"])
-    )
-    hour, minute, second = (
-        (clock[:2], clock[2:4], clock[4:])
-        if clock
-        else (found["hour"], found["minute"], found["second"])
-    )
-    numbers = [int(part or 0) for part in (year, month, day, hour, minute, second)]
-    return datetime(*numbers)  # type: ignore[arg-type]  # noqa: DTZ001 - the zone is added to it
-
-
-def _fixed_offset_zone(offset: str) -> tzinfo:
-    """Converts a UTC offset such as `+02:00` to a fixed time zone.
-
-    Raises:
-        ValueError: The offset is 24 hours or more.
-    """
-    if offset.upper() in {"Z", "UTC"}:
-        return UTC
-    digits = offset[1:].replace(":", "").ljust(6, "0")
-    hours, minutes, seconds = (int(digits[at : at + 2]) for at in (0, 2, 4))
-    ahead = timedelta(hours=hours, minutes=minutes, seconds=seconds)
-    return timezone(-ahead if offset[0] == "-" else ahead)
 
 
 def _offset(local: datetime, zone: tzinfo, fold: int = 0) -> timedelta:

@@ -10,14 +10,12 @@ of ours are ignored.
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from difflib import SequenceMatcher
 from types import NoneType
 from typing import Any, Final, get_args
 
 from tallystick_ledger.config.toml_json_parsing import did_you_mean, toml_error
-
-ErrorAt = Callable[[str, Sequence[str | int], str], Exception]
 
 PREFIX: Final = "TALLYSTICK_"
 # Fields of tallystick.profile.Profile, and variables read by CLI options.
@@ -118,7 +116,6 @@ def format_validation_error(
     path: object = "",
     text: str = "",
     variables: Iterable[str] = (),
-    error_at: ErrorAt = toml_error,
 ) -> str:
     """Formats the most relevant pydantic error, with the file and line or the environment variable
     that caused it.
@@ -126,8 +123,8 @@ def format_validation_error(
     Unknown keys are reported first and missing keys last, because a misspelled key also causes a
     missing one.
 
-    `problems` is `ValidationError.errors()`. The setting is in `text`, read from `path`, or in one
-    of the environment variables named in `variables`. For JSON, pass `json_error` as `error_at`.
+    `problems` is `ValidationError.errors()`. The setting is in the file `path`, or in one of the
+    environment variables named in `variables`. With a TOML file's `text`, the error has its line.
     """
     problem = min(problems, key=lambda each: _ORDER.get(each["type"], 1))
     keys: Sequence[str | int] = problem["loc"]
@@ -137,7 +134,7 @@ def format_validation_error(
         variable = PREFIX + "__".join(map(str, keys[:count])).upper()
         if variable in by_name:
             return f"{by_name[variable]} {reason}"
-    found = str(error_at(text, keys, reason)) if keys else reason
+    found = str(toml_error(text, keys, reason)) if keys else reason
     return f"{path}: {found}" if path else found
 
 

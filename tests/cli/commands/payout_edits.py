@@ -93,7 +93,7 @@ class Sheet:
     def save(self) -> None:
         self.delimiter = self.random.choice(",,;\t")
         self.newline = self.random.choice(("\n", "\r\n"))
-        self.encoding = self.random.choice(("utf-8-sig", "utf-16", "cp1252", "gbk"))
+        self.encoding = self.random.choice(("utf-8-sig", "utf-16"))
         for row in self.rows:
             row.cells["amount"] = row.cells["amount"].removesuffix(".00")
 
@@ -110,7 +110,7 @@ class Sheet:
 
     def add_currency(self) -> None:
         heading = self.random.choice(("Payout currency", "asset", "Moneda", "paid in", "x", "unit"))
-        sign = "元" if self.encoding == "gbk" else "€"
+        sign = self.random.choice("元€")
         self.add_column(heading, self.random.choice((("USD",), ("",), ("CNY",))))
         self.random.choice(self.rows).cells[heading] = self.random.choice(("CNY", "eur", sign))
         self.has_other_unit = True

@@ -210,19 +210,12 @@ def test_a_unit_that_only_the_ledger_knows_is_another_currency(pay, home):
     assert pay(with_columns("paid in", "ACME")).exit_code == 0
 
 
-@pytest.mark.extended
-def test_legacy_encodings_pay_and_hide_no_currency(pay):
-    for encoding, name, currency in (
-        ("cp1252", "Köln", "€"),
-        ("gbk", "王喆", "元"),
-        ("cp932", "東京", "円"),
-        ("cp1250", "Łódź", "zł"),
-    ):
-        ran = pay(with_columns("city,paid in", f"{name},{currency}"), encoding=encoding)
-        assert f"says '{currency}'" in ran.err
-        assert pay(with_columns("city", name), encoding=encoding).exit_code == 0
-    assert "holds USD" in pay(with_columns("paid in", "元"), encoding="gbk").err  # also valid UTF-8
-    assert pay(CLEAN.replace(HEADER, "幂等键,收款人,金额\n"), encoding="gbk").exit_code == 0
+def test_only_unicode_files_are_paid(pay):
+    for encoding, city in (("cp1252", "Köln"), ("gbk", "王喆"), ("utf-16-le", "Oslo")):
+        ran = pay(with_columns("city", city), encoding=encoding)
+        assert (ran.exit_code, "CSV UTF-8" in ran.err) == (2, True)
+    assert received() == 0
+    assert pay(CLEAN.replace(HEADER, "幂等键,收款人,金额\n"), encoding="utf-16").exit_code == 0
     assert received() == TOTAL
 
 

@@ -298,7 +298,7 @@ def test_known_environment_variables_match_profile_settings() -> None:
         ('endpoint = ["a:1"]\nca = "c"\n', "line 1: endpoint is unknown; did you mean endpoints"),
         ("endpoints = 7\n", "line 1: endpoints must be a list"),
         ("\nca = 7\n", "line 2: ca must be a string in quotes, not 7"),
-        ("endpoints = [", r"Invalid profile .*tallystick\.toml: line 1, column 14: missing or"),
+        ("endpoints = [", r"Invalid profile .*tallystick\.toml: line 1, column 14"),
         ("endpoints = " + "[" * 5_000, "Invalid profile"),
     ],
 )

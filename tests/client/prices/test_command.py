@@ -129,7 +129,6 @@ OPENAI = ("charge", "genai", "openai", *AT)
         PLAIN.encode("utf-8-sig"),
         PLAIN.encode("utf-16"),
         json.dumps(ANSWER, indent=2).replace("\n", "\r\n").encode(),
-        f"```json\n{PLAIN}\n```\n".encode(),
         f'data: {{"usage": null}}\n\ndata: {PLAIN}\n\ndata: [DONE]\n'.encode(),
     ],
 )

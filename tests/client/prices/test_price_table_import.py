@@ -70,7 +70,7 @@ def test_a_table_may_be_in_another_unit_and_have_free_tokens() -> None:
         ("model,input per 1K tokens,output\nm,1,6\n", "line 1: the column 'input per 1K tokens'"),
         ("model,inptu,output\nm,1,6\n", "line 1: the column 'inptu'.*did you mean input"),
         ("model,input,Input price\nm,1,6\n", "line 1: .*same meaning"),
-        ('model,input,output\nm,"1,6\n', "quotation marks do not match"),
+        ('model,input,output\nm,"1,6\n', "line 2: invalid CSV"),
         ("a text\n", "neither a JSON price catalog nor a table"),
         ("[gpt-4.1]\ninput = 1.5\n", r'line 1: .*write \["gpt-4.1"\]'),
         ("[m]\ninput = 1.5\noutput = 0\n", "line 3: .*output is 0; write free"),

@@ -160,7 +160,7 @@ def test_a_declared_currency_is_honoured(text, seller_unit, currency):
         ('unit = ""\n[m]\ninput = 3', "unknown unit"),
         (f"Acme,1K-token prices\n{HEAD}\n{PER_MILLION}", "line 1: .* suggests"),
         (f"Price list v2 EUR\n{HEAD}\n{PER_MILLION}", "mentions EUR"),
-        ("PK\x03\x04", "CSV UTF-8"),
+        ("PK\x03\x04\x14\0", "CSV UTF-8"),
     ],
 )
 def test_ambiguous_lists_are_refused(text, message):

@@ -91,6 +91,8 @@ def test_a_column_is_numbers_or_text_but_never_both(tmp_path: Path) -> None:
     )
     assert kinds["amount_steps"] == kinds["timestamp_ns"] == kinds["sequence"] == "BIGINT"
     assert kinds["time"] == "TIMESTAMP"
+    write_csv(path, [exported(POSTING, long)], reader=Reader.EXCEL)
+    assert path.read_bytes().startswith(b"\xef\xbb\xbfunit,")
     write_csv(path, [exported(POSTING)])
     assert read(path)[0]["amount_steps"] == str(POSTING.amount)
 

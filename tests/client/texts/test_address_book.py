@@ -87,11 +87,11 @@ def test_ids_are_accepted_in_uppercase_and_with_whitespace(tmp_path: Path) -> No
     [
         ("[]", "the file must be an object"),
         ('{"acounts": {}}', "acounts is unknown; did you mean accounts?"),
-        ('{"accounts": {\n"a": "x"}}', "line 2, column 1: accounts.a must be an object"),
+        ('{"accounts": {\n"a": "x"}}', "accounts.a must be an object"),
         ('{"accounts": {"a": {"id": "x"}}}', "accounts.a.id must be an id"),
         ('{"accounts": {"a": {"id": "00112233445566778899aabbccddeeff", "unit": 1}}}', "unit must"),
         ('{"units": {"A": {"id": "x", "exponent": "9"}}}', "units.A.exponent must be a number"),
-        ('{"principals": {"a": 1, "a": 2}}', "principals.a: duplicate key"),
+        ('{"principals": {"a": 1, "a": 2}}', "duplicate key 'a'"),
         ("", "the file is empty"),
     ],
 )

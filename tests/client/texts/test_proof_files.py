@@ -45,7 +45,6 @@ WAYS: dict[str, Callable[[str], bytes]] = {
     "folded and quoted": lambda text: textwrap.indent(_folded(text), "> ", lambda _: True).encode(),
     "a hyphen for the dash": lambda text: text.replace("\N{EM DASH}", "-").encode(),
     "two hyphens for the dash": lambda text: text.replace("\N{EM DASH}", "--").encode(),
-    "in a code fence": lambda text: f"```\n{text}```\n".encode(),
 }
 
 

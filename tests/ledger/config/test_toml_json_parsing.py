@@ -1,4 +1,4 @@
-"""Common mistakes in hand-written TOML and JSON are reported with their line and column."""
+"""Invalid TOML and JSON raise a typed error that says where the mistake is."""
 
 import json
 
@@ -17,65 +17,44 @@ from tallystick_ledger.errors import SavedTextError
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("parse", "text", "line"),
     [
-        ("a = 1\nb =", "line 2, column 4: missing or invalid value"),
-        ("a = ca.pem", "line 1, column 5: missing or invalid value; strings need quotes"),
-        ("a = “x”", "line 1, column 5: unexpected left double quotation mark"),
-        ("a\u00a0= 1", "line 1, column 2: unexpected no-break space; type a plain space"),
-        ("a = \u200b1", "line 1, column 5: unexpected invisible character"),
-        ("a = True", "line 1, column 5: write true in lowercase"),
-        ('a = "C:\\keys"', r"line 1, column 10: invalid escape; write \\ for a backslash"),
-        ('a = "x', "line 1, column 7: missing closing quote for a string"),
-        ("a = 1\n\na = 2\n", "line 3: duplicate key"),
-        ("[a]\n[a]", "line 2: duplicate key"),
-        ("a: 1", "line 1, column 2: expected an equals sign"),
-        ("a = " + "[" * 5_000, "the file is nested too deeply"),
-        ("a = " + "9" * 5_000, "a number in the file has too many digits"),
+        (parse_toml, "a = 1\nb =", 2),
+        (parse_toml, "a = 1\nb = “x”\nc = 3", 2),
+        (parse_toml, 'a = 1\nb = """x\n\n', 2),
+        (parse_toml, "a = 1\n\na = 2\n", 3),
+        (parse_toml, "[a]\n[a]", 2),
+        (parse_toml, "```toml\na = 1\n```", 1),
+        (parse_json, '{"a": 1\n "b": 2}', 2),
+        (parse_json, '{}\n{"b": 2}', 2),
+        (parse_json, '{"a": [1,\n2\n', 2),
+        (parse_json, '{"\\\\ud800":\n"\\ud83d"}', 2),
+        (parse_json, "```\n{}\n```", 1),
     ],
 )
-@pytest.mark.usefixtures("no_garbage_collection")
-def test_toml_error_reports_cause_and_position(text: str, told: str) -> None:
+def test_a_syntax_error_has_its_line(parse, text, line):
     with pytest.raises(SavedTextError) as caught:
-        parse_toml(text)
-    assert str(caught.value).startswith(told)
+        parse(text)
+    assert caught.value.line == line
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("parse", "text", "cause"),
     [
-        ("", "the file is empty"),
-        ('{"a": 1,\n}', "line 2, column 1: trailing comma; delete the comma before this"),
-        ("[1,]", "line 1, column 4: trailing comma; delete the comma before this"),
-        ("// mine\n{}", "line 1, column 1: JSON does not allow comments"),
-        ('{"a": “x”}', "line 1, column 7: unexpected left double quotation mark"),
-        ("{'a': 1}", "line 1, column 2: expected a key in double quotes"),
-        ('{"a": None}', "line 1, column 7: missing or invalid value"),
-        ('{"a": TRUE}', "line 1, column 7: write true in lowercase"),
-        ('{"a": 1\n "b": 2}', "line 2, column 2: missing comma"),
-        ('{"a": "C:\\x"}', r"line 1, column 10: invalid escape; write \\ for a backslash"),
-        ('{}\n{"b": 2}', "line 2, column 1: unexpected data after the JSON value"),
-        ('{"a":\n NaN}', "line 2, column 2: invalid number NaN"),
-        ('{"NaN": -Infinity}', "line 1, column 9: invalid number -Infinity"),
-        (
-            '[{"x": 1}, {"x": 1,\n "x": 2}]',
-            "line 2, column 2: [1].x: duplicate key",
-        ),
-        (
-            '{"\\\\ud800": "\\ud83d"}',
-            "line 1, column 14: invalid escape \\ud83d: unpaired surrogate",
-        ),
-        ("```\n{}", "line 1, column 1: unexpected Markdown code fence"),
-        ('{"a": [1,\n2\n', "line 2, column 2: unexpected end of file"),
-        ("[" * 100_000, "the file is nested too deeply"),
-        ("9" * 5_000, "a number in the file has too many digits"),
+        (parse_json, " \n", "empty"),
+        (parse_json, '[{"x": 1}, {"w": 0, "x": 1, "\\u0078": 2}]', "'x'"),
+        (parse_json, '{"a": NaN}', "NaN"),
+        (parse_json, '{"NaN": -Infinity}', "-Infinity"),
+        pytest.param(parse_json, "[" * 100_000, "nested", id="deep JSON"),
+        pytest.param(parse_json, "9" * 5_000, "digits", id="long JSON"),
+        pytest.param(parse_toml, "a = " + "[" * 5_000, "nested", id="deep TOML"),
+        pytest.param(parse_toml, "a = " + "9" * 5_000, "digits", id="long TOML"),
     ],
 )
 @pytest.mark.usefixtures("no_garbage_collection")
-def test_json_error_reports_cause_and_position(text: str, told: str) -> None:
-    with pytest.raises(SavedTextError) as caught:
-        parse_json(text)
-    assert str(caught.value).startswith(told)
+def test_ambiguous_or_huge_values_are_refused_with_their_cause(parse, text, cause):
+    with pytest.raises(SavedTextError, match=cause):
+        parse(text)
 
 
 JSON = st.recursive(
@@ -101,28 +80,10 @@ def test_error_position_is_located_by_key_path() -> None:
     assert toml_error(toml, ["a", "b", "odd key"], "bad").line == 6
     assert toml_error(toml, ["c", "in", "z"], "bad").line == 8
     assert str(toml_error(toml, ["d"], "is missing")) == "d is missing"
-    text = '{"a": [\n  1,\n  {"b": 2}], "c": {"d": 1}}'
-    assert str(json_error(text, ["a", 1, "b"], "bad")) == "line 3, column 4: a[1].b bad"
-    assert str(json_error(text, ["a", 0], "bad")) == "line 2, column 3: a[0] bad"
-    assert json_error(text, ["c", "d"], "bad").column == 20
+    assert str(json_error(["a", 1, "b"], "is bad")) == "a[1].b is bad"
 
 
 def test_misspelt_word_gets_suggestion() -> None:
     assert did_you_mean("name", ["names", "budgets"]) == "; did you mean names?"
     assert did_you_mean("CA", ["ca", "key"]) == "; did you mean ca?"
     assert did_you_mean("colour", ["ca", "key"]) == ""
-
-
-@pytest.mark.parametrize("name", ["chat", '"gpt-4.1"'])
-@pytest.mark.parametrize(
-    "table", ['{\n  input = "1" }', '{ input = "1",  # each\n  output = "4" }', '{ input = "1"\n}']
-)
-def test_an_inline_table_over_several_lines_is_told_its_header(name, table):
-    with pytest.raises(SavedTextError) as caught:
-        parse_toml(f'[routes.{name}]\nupstream = "u"\nprices = {table}\nmax_output = 1\n')
-    assert f"the line [routes.{name}.prices]," in str(caught.value)
-
-
-def test_a_trailing_comma_in_an_inline_table_is_named():
-    with pytest.raises(SavedTextError, match="trailing comma"):
-        parse_toml('prices = { input = "1", }')

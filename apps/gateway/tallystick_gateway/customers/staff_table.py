@@ -10,8 +10,7 @@ import unicodedata
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick.texts.csv_tables import split_rows
-from tallystick.texts.text_files import find_header
+from tallystick.texts.csv_tables import read_csv
 from tallystick_gateway import limits
 from tallystick_gateway.problems.errors import Rejected
 from tallystick_ledger.errors import SavedTextError
@@ -41,7 +40,6 @@ REMARK: Final = re.compile(r"[(\[]([^()\[\]]*)[)\]]")  # in a heading, such as i
 _ADDRESS: Final = re.compile(r"[^@,;\s]+@[^@,;\s]+")
 _JSON_START: Final = re.compile(r'\s*(\[\s*[{\]]|\{\s*")')
 _JSON_LISTS: Final = ("users", "results", "value")
-_MAX_TITLE_LINES: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +62,7 @@ class StaffTable:
 
     def error_at(self, number: int, reason: Rejected) -> Rejected:
         if self.delimiter:
-            return Rejected("Line %(line)s: %(reason)s", "file", line=number, reason=reason)
+            return _line_error(number, reason)
         return Rejected("Entry %(entry)s: %(reason)s", "file", entry=number, reason=reason)
 
 
@@ -88,30 +86,31 @@ def _read_csv(text: str) -> StaffTable:
                 line=number,
                 most=limits.MAX_IMPORT_LINE_CHARACTERS,
             )
-    skipped, delimiter, header = _header_of(lines)
-    table = StaffTable(_columns(header), {}, delimiter)
-    try:
-        for number, row in split_rows("".join(lines), delimiter, skipped=skipped):
-            cells = [each.strip() for each in row]
-            if any(cells) and cells != header:
-                table.rows[number] = cells
-    except SavedTextError as error:
-        reason = Rejected("Its quotes are unbalanced.")
-        raise table.error_at(error.line, reason) from None
-    return table
-
-
-def _header_of(lines: list[str]) -> tuple[int, str, list[str]]:
-    """Returns the number of lines before the members, the delimiter, and the headings."""
-    # A person's row is never the header, even if one of its cells says "Member".
-    titles = ["" if "@" in line else line for line in lines[:_MAX_TITLE_LINES]]
-    if found := find_header(titles, lambda cell: _column(0, cell).field == "member"):
-        number, delimiter, _ = found
-        _, cells = next(split_rows(lines[number], delimiter, strict=False))
-        return number + 1, delimiter, [each.strip() for each in cells]
     if all(_ADDRESS.fullmatch(line.strip()) for line in lines if line.strip()):
-        return 0, ",", ["email"]
-    raise _no_header_error()
+        addresses = {number: [x.strip()] for number, x in enumerate(lines, 1) if x.strip()}
+        return StaffTable(_columns(["email"]), addresses, ",")
+    try:
+        if (found := read_csv("".join(lines), _is_header)) is None:
+            raise _no_header_error()
+        rows = {number: [cell.strip() for cell in row] for number, row in found.rows}
+        titles = [*found.title_rows()]
+    except SavedTextError as error:
+        raise _line_error(error.line, Rejected("Its quotes are unbalanced.")) from None
+    columns = _columns(found.header)
+    places = [each.index for each in columns if each.field == "member"]
+    for number, cells in titles:
+        if any(_ADDRESS.fullmatch(cells[index]) for index in places if index < len(cells)):
+            raise _line_error(number, Rejected("It is above the header. Move the header up."))
+    return StaffTable(columns, rows, found.delimiter)
+
+
+def _is_header(cells: list[str]) -> bool:
+    """A person's row is never the header, even if one of its cells says "Member"."""
+    return "@" not in "".join(cells) and any(_column(0, x).field == "member" for x in cells)
+
+
+def _line_error(number: int, reason: Rejected) -> Rejected:
+    return Rejected("Line %(line)s: %(reason)s", "file", line=number, reason=reason)
 
 
 def _read_json(text: str) -> StaffTable:

@@ -19,7 +19,7 @@ from tallystick.texts.text_files import read_text
 from tallystick_cli.commands.payout.cells import Payer, quote
 from tallystick_cli.commands.payout.columns import REQUIRED, find_columns, role_of
 from tallystick_cli.commands.payout.keys import comment_mark, key_problem
-from tallystick_cli.commands.payout.text import TextCheck, decode_legacy
+from tallystick_cli.commands.payout.text import TextCheck
 from tallystick_cli.commands.payout.units import UnitCheck, check_titles, other_unit_error
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId
@@ -76,11 +76,9 @@ def read_payout(path: Path, payer: Payer) -> PayoutFile:
     Raises:
         InvalidArgument: The file cannot be read, or has no valid header or no rows.
     """
-    text = read_text(
-        path, max_bytes=limits.MAX_PAYOUT_BYTES, error_type=InvalidArgument, fallback=decode_legacy
-    )
+    text = read_text(path, max_bytes=limits.MAX_PAYOUT_BYTES, error_type=InvalidArgument)
     try:
-        table = read_csv(text, lambda heading: role_of(heading) in REQUIRED)
+        table = read_csv(text, lambda cells: any(role_of(each) in REQUIRED for each in cells))
         if table is None:
             raise _no_header_error(path, payer)
         reader = _RowReader(text, table, payer)
@@ -110,7 +108,7 @@ class _RowReader:
 
     def __init__(self, text: str, table: CsvTable, payer: Payer) -> None:
         self.rows = [*table.rows]
-        header_line = len(table.titles) + 1
+        header_line = table.header_line
         self._payer = payer
         self._exponents = {**payer.book.exponents, payer.unit.symbol: payer.unit.exponent}
         self._columns = find_columns(table.header, [x for _, x in self.rows], payer, header_line)

@@ -1,4 +1,4 @@
-"""Handles what saving and editing do to a payout file's text: encodings, quotes and commas."""
+"""Finds what stray quotation marks, commas and sorting have done to a payout file's text."""
 
 import csv
 import re
@@ -7,15 +7,12 @@ from typing import Final
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.csv_tables import CsvTable
-from tallystick_cli.commands.payout.cells import NUMBER, SCALE, Payer, currencies_in, quote
-from tallystick_cli.commands.payout.columns import Column, Columns, cell_at, role_of
+from tallystick_cli.commands.payout.cells import NUMBER, Payer, quote
+from tallystick_cli.commands.payout.columns import Column, Columns, cell_at
 from tallystick_cli.commands.payout.keys import comment_mark
 from tallystick_cli.commands.payout.units import is_quantity
 from tallystick_ledger.errors import SavedTextError
 
-# The encodings of Excel's plain CSV, and UTF-8 for a file to which an editor added other bytes.
-_ENCODINGS: Final = ("cp1252", "gbk", "utf-8", "cp932", "cp950", "cp949", "cp1250", "cp1251")
-_MAX_SAMPLED_CELLS: Final = 500
 # What an unquoted comma leaves of 12,50 or 1,500.00 or 1.500,00, in the amount's cell and the next.
 _BEFORE_COMMA: Final = re.compile(r"\D*[0-9]+([. ][0-9]{3})*")
 _AFTER_COMMA: Final = re.compile(
@@ -29,23 +26,6 @@ _CODE_HEADING: Final = re.compile(
     "^(pin|otp|zip|plz)|(pin|post(al)?code)$|verification|phone|邮编|验证码"
 )
 _TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
-
-
-def decode_legacy(data: bytes) -> str:
-    """Decodes a file that is not UTF-8, in the encoding that reveals most headings and currencies.
-
-    Keys and account names are ASCII, so a wrong guess cannot change them.
-    """
-    cells = dict.fromkeys(x for x in re.split(rb'[,;\t\r\n"]', data) if not x.isascii())
-    sample = b",".join([*cells][:_MAX_SAMPLED_CELLS])
-    is_chinese = "\N{REPLACEMENT CHARACTER}" not in sample.decode("gb2312", "replace")
-
-    def score(encoding: str) -> tuple[int, bool]:
-        texts = [each.strip() for each in re.split("[,|]", sample.decode(encoding, "replace"))]
-        known = [x for x in texts if role_of(x) or currencies_in(x) or SCALE.search(x)]
-        return len(known), is_chinese and encoding == "gbk"
-
-    return data.decode(max(_ENCODINGS, key=score), "replace")
 
 
 class TextCheck:
@@ -70,7 +50,7 @@ class TextCheck:
                 raise SavedTextError(
                     "a row is above the header, as after sorting; move the header to the top", line
                 )
-        line = len(table.titles) + 1
+        line = table.header_line
         further_lines = self._lines[line : line + "".join(table.header).count("\n")]
         if any(map(self._looks_like_payment, further_lines)):
             raise SavedTextError(

@@ -189,7 +189,7 @@ def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]
     if not text.strip():
         return
     try:
-        table = read_csv(text, lambda cell: _field_name(cell) in _ID)
+        table = read_csv(text, lambda cells: any(_field_name(each) in _ID for each in cells))
         if table is None:
             raise InvalidRequestLog(path, 1, "the header has no request_id column")
         for line, row in table.rows:

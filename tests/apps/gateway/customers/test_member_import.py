@@ -73,6 +73,7 @@ def test_bare_addresses_and_restrictions(day):
         ("email,monthly\na@x,€5", "Invalid amount"),
         ("email,monthly\n,5", "Line 2: A member needs"),
         ("email,expires\na@x,01/02/2030", "Invalid date"),
+        ("a@x,5\nemail,monthly\nz@x,5", "Line 1: It is above the header"),
         ('email,name\na@x,"Ann', "quotes are unbalanced"),
         ("email\na\x1b[0m@x", "printable"),
     ],
