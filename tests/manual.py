@@ -19,7 +19,7 @@ def prompted_commands(page: str) -> list[str]:
     return re.findall(r"(?m)^\$ (.+)", page.replace("\\\n", ""))
 
 
-def save_programs(page: str, directory: Path) -> None:
+def save_programs(page: str | Path, directory: Path) -> None:
     """Writes each program that the page tells its reader to save."""
     text = (DOCS / page).read_text(encoding="utf-8")
     for name, program in re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", text, re.DOTALL):

@@ -1,8 +1,6 @@
 """`tallystick dev` serves a paid response immediately, and leaves only the ledger behind."""
 
 import json
-import os
-import re
 import subprocess
 import sys
 import time
@@ -16,7 +14,8 @@ import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
 from tests.cli.commands.command_line import Run, run
-from tests.manual import DOCS, FENCE, save_programs
+from tests.cluster.readme import follow_readme, follow_tutorial
+from tests.manual import DOCS
 
 from tallystick import HistoryFilter, Kind
 from tallystick.errors import ConfigurationError
@@ -79,37 +78,6 @@ def first_page(ledger: testing.DevLedger, role: str) -> httpx.Response:
         return http.post(f"{ledger.console_url}login", data=form).raise_for_status()
 
 
-def run_readme_commands(readme: Path, ledger: testing.DevLedger, directory: Path) -> str:
-    """Runs the README's `$` lines in one shell against `ledger`, and returns their output."""
-    commands = re.findall(r"^\$ ((?:.*\\\n)*.*)", readme.read_text(encoding="utf-8"), re.MULTILINE)
-    script, urls = re.subn(r"http://\S+/v1", ledger.base_url, "\n".join(commands))
-    assert urls == 1
-    return run_script(script, ledger, directory)
-
-
-def follow_tutorial(ledger: testing.DevLedger, directory: Path) -> None:
-    """Saves the programs of "Pay from a program", runs its commands, and checks their output."""
-    page = (DOCS / "getting-started.md").read_text(encoding="utf-8")
-    save_programs("getting-started.md", directory)
-    start, *scripts = [text for kind, text in FENCE.findall(page) if kind == "sh"]
-    assert start == "tallystick dev\n"
-    (directory / "tallystick-cluster").symlink_to(ledger.directory)
-    _, paid, held, verified = [run_script(script, ledger, directory) for script in scripts]
-    first, repeated = paid.split()
-    assert first == repeated
-    assert f"`{held.splitlines()[0]}`" in page
-    assert re.search(r"hold released\s+3.75 USD", held)
-    assert "12.50 USD" in verified
-    assert verified.endswith("Verified.\n")
-
-
-def run_script(script: str, ledger: testing.DevLedger, directory: Path) -> str:
-    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    environment = os.environ | {"API_KEY": ledger.api_key, "PATH": path, "no_proxy": "127.0.0.1"}
-    shell = ["bash", "-euo", "pipefail", "-c", script]
-    return subprocess.check_output(shell, cwd=directory, env=environment, text=True)
-
-
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory in which one test leaves a ledger for the next."""
@@ -117,9 +85,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.extended
-def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
-    place: Path, repository_root: Path, tmp_path: Path
-) -> None:
+def test_paid_response_has_a_receipt_that_verifies_after_shutdown(place: Path) -> None:
     with testing.running(place) as ledger:
         text, paid = ask(ledger)
         assert text.startswith("You wrote: two words.")
@@ -131,10 +97,6 @@ def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
             assert client.accounts.balance("acme.USD") == 100 * 10**9 - charged
         number = str(paid["receipt"])
         assert tallystick(place, "receipt", "acme.USD", number).returncode == 0
-        output = run_readme_commands(repository_root / "README.md", ledger, place)
-        assert output.endswith("Verified.\n")
-        assert "0.00000915 USD" in output.partition(".tlog-proof")[2]  # this call, not the first
-        follow_tutorial(ledger, tmp_path)
         pages = {first_page(ledger, role).url for role in ledger.login_links}
         assert len(pages) == 4
         second = tallystick(place, "dev", "--dir", str(place))
@@ -144,6 +106,15 @@ def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
     verified = tallystick(place, "verify", f"{number}.tlog-proof")
     assert verified.stdout.endswith("Verified.\n"), verified.stderr
     assert " for demo: " in verified.stdout
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("follow", "page"), [(follow_readme, "../README.md"), (follow_tutorial, "getting-started.md")]
+)
+def test_the_first_programs_print_what_their_page_says(follow, page, tmp_path):
+    with testing.running(tmp_path / "tallystick-cluster") as ledger:
+        follow(DOCS / page, ledger)
 
 
 @pytest.mark.extended

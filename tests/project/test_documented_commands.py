@@ -2,70 +2,31 @@
 
 import ast
 import re
-import shlex
-from functools import cache
-from operator import attrgetter
 from pathlib import Path
 
 import pytest
-
-from tallystick import AsyncClient, Signer, SigningKey
-from tallystick_cli.command_table import entries, load
+from tests.documented import MESSAGE, command_lines, missing, wrong_words
 
 pytestmark = pytest.mark.thorough
 
-PAGES = ("README.md", "CHANGELOG.md", "docs/*.md", "docs/[gor]*/*.md", "docs/internals/*.md")
-FENCE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
-SPAN = re.compile(r"`([^`\n]+)`")
+PAGES = ("README.md", "docs/*.md", "docs/[gor]*/*.md", "docs/internals/*.md")
 FILE = re.compile(r"`([\w./*-]+\.(?:py|rs))`")
-METHOD = re.compile(r"(?<![\w-])(?<!tests\.)client\.([a-z]\w*(?:\.[a-z]\w*)?)\b")
-MESSAGE = re.compile(r"tallystick (node|bench)( stops|[:(])")
-PLACEHOLDER = re.compile(r"[A-Z_…]+\d*")
 # A command in a message or a template: in backticks, in a tag, after a colon, or on its own line.
 ADVICE = re.compile(r"(?:`|<code>|: |^ *)tallystick ((?:(?!\. |, | \()[^`<\n;&|])+)", re.MULTILINE)
 TEMPLATE_VALUE = re.compile(r"\{\{.*?\}\}|\{\w*\}|%(\(\w+\))?[sd]")
-_load = cache(load)
 
 
 def _pages(root):
     return sorted(page for pattern in PAGES for page in root.glob(pattern))
 
 
-def _named(text):
-    """Returns each command line in the text as words, skipping a node's own output."""
-    fenced = [
-        re.sub(r"^[\w-]*\$ ", "", line)
-        for block in FENCE.findall(text)
-        for line in block.replace("\\\n", " ").split("\n")
-    ]
-    for line in [*fenced, *SPAN.findall(FENCE.sub("", text))]:
-        if line.startswith("tallystick ") and not MESSAGE.match(line):
-            yield shlex.split(line, comments=True)[1:]
-
-
-def _wrong(words, commands=None):
-    """Returns the part of a command line that does not exist, or nothing if it is valid."""
-    commands = entries() if commands is None else commands
-    if not words or words[0].startswith("-") or PLACEHOLDER.fullmatch(words[0]):
-        return ""
-    if words[0] not in commands:
-        return words[0]
-    command, rest = _load(words[0]), words[1:]
-    while rest and rest[0] in getattr(command, "commands", {}):
-        command, rest = command.commands[rest[0]], rest[1:]
-    if rest and hasattr(command, "commands") and not command.invoke_without_command:
-        return "" if PLACEHOLDER.fullmatch(rest[0]) or rest[0] == "--help" else rest[0]
-    known = {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
-    options = [word.partition("=")[0] for word in rest if re.match(r"--?[a-z]", word)]
-    return next((name for name in options if name not in known | {"--help"}), "")
-
-
-def test_documented_commands_and_options_exist(repository_root):
+def test_documented_commands_options_and_calls_exist(repository_root):
+    pages = _pages(repository_root)
+    assert len(pages) > 50
     wrong = [
-        f"{page.relative_to(repository_root)}: tallystick {shlex.join(words)}: {name}"
-        for page in _pages(repository_root)
-        for words in _named(page.read_text(encoding="utf-8"))
-        if (name := _wrong(words))
+        f"{page.relative_to(repository_root)}: {use}: {name}"
+        for page in pages
+        for use, name in missing(page.read_text(encoding="utf-8"))
     ]
     assert not wrong, "\n".join(wrong)
 
@@ -106,7 +67,7 @@ def test_commands_in_messages_and_pages_exist(repository_root):
     wrong = [
         f"{path.relative_to(repository_root)}: tallystick {' '.join(words)}: {name}"
         for path, words in advised
-        if (name := _wrong(words))
+        for name in wrong_words(words)
     ]
     assert not wrong, "\n".join(wrong)
 
@@ -115,25 +76,6 @@ def test_advice_is_extracted_from_messages(tmp_path):
     source = tmp_path / "module.py"
     source.write_text('x = f"Run `tallystick a {b} --c`. Then: " "tallystick d --e. It is --f."')
     assert list(_advised(source)) == [["a", "VALUE", "--c"], ["d", "--e"]]
-
-
-def test_documented_sdk_methods_exist(repository_root):
-    named = {
-        name
-        for page in _pages(repository_root)
-        for name in METHOD.findall(page.read_text(encoding="utf-8"))
-    }
-    assert len(named) > 30
-    client = AsyncClient(
-        ["localhost:1"], bytes(32), tls=None, signer=Signer(SigningKey(bytes(32)), bytes(16))
-    )
-    wrong = set()
-    for name in named:
-        try:
-            attrgetter(name)(client)
-        except AttributeError:
-            wrong.add(name)
-    assert wrong == set()
 
 
 def test_files_named_in_the_architecture_doc_exist(repository_root):
@@ -171,10 +113,26 @@ def test_files_named_in_the_architecture_doc_exist(repository_root):
     ],
 )
 def test_unknown_command_or_option_is_detected(line, wrong):
-    assert _wrong(line.split()) == wrong
+    assert wrong_words(line.split()) == wrong.split()
+
+
+def test_unknown_import_method_or_parameter_is_detected():
+    page = """Call `client.holds.grab`, not `client.holds.reserve`.
+
+```python
+from tallystick import Client, Nothing
+from tallystick.nowhere import x
+
+with Client.from_profile(key="a", colour=1) as acme:
+    acme.payments.transfer(a, b, 1, replay=True, slowly=True)
+    acme.payments.donate()
+```
+"""
+    wrong = ["Nothing", "colour=", "donate", "grab", "nowhere", "slowly="]
+    assert sorted(name for _, name in missing(page)) == wrong
 
 
 def test_command_lines_are_extracted_from_docs():
     text = "`tallystick a` and\n```\ntallystick b -x  # why\n$ tallystick c\nmake d\n```\n"
-    assert list(_named(text)) == [["b", "-x"], ["c"], ["a"]]
+    assert list(command_lines(text)) == [["b", "-x"], ["c"], ["a"]]
     assert _pages(Path("/nowhere")) == []

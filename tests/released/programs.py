@@ -23,17 +23,12 @@ RELEASES = {
     "0.9.0": "7ef58167",
     "0.10.0": "c7f7857d",
     "0.11.0": "fac13eaf",
+    "0.12.0": "44a3c264",
 }
+LAST = [*RELEASES][-1]
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.
 BUILDS = ROOT / ".build" / "released"
-# The build runs for only a few minutes, so optimise for compile time, not speed.
-QUICK_BUILD = {
-    "CARGO_PROFILE": "dev",
-    "CARGO_PROFILE_RELEASE_LTO": "off",  # for 0.1.0, which has no other profile
-    "CARGO_PROFILE_RELEASE_OPT_LEVEL": "1",
-    "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16",
-}
 
 
 @dataclass(frozen=True)
@@ -73,24 +68,9 @@ def extract(commit: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-def build(commit: str) -> Program:
-    """Builds a commit, unless it is already built.
-
-    Raises:
-        subprocess.CalledProcessError: This clone does not have the commit, or the build failed.
-    """
-    directory = _sources(commit)
-    subprocess.run(["make", "build"], check=True, cwd=directory, env=os.environ | QUICK_BUILD)
-    return Program(directory / ".venv" / "bin")
-
-
 def build_last() -> Program:
-    return build_release([*RELEASES][-1])
-
-
-def build_release(version: str) -> Program:
-    """Builds a release with this checkout's Python packages and compiled crates."""
-    directory = _sources(RELEASES[version])
+    """Builds the last release with this checkout's Python packages and compiled crates."""
+    directory = sources(RELEASES[LAST])
     if not any(directory.glob("core/python/tallystick_core/*.so")):
         _compile_core(directory)
     environment = directory / "environment"
@@ -108,7 +88,7 @@ def build_release(version: str) -> Program:
 
 def python_sources(commit: str) -> str:
     """Returns a PYTHONPATH that runs a commit's Python code with this checkout's compiled core."""
-    return os.pathsep.join(map(str, package_folders(_sources(commit))))
+    return os.pathsep.join(map(str, package_folders(sources(commit))))
 
 
 def package_folders(checkout: Path) -> list[Path]:
@@ -133,7 +113,8 @@ def _compile_core(directory: Path) -> None:
     shutil.rmtree(target)
 
 
-def _sources(commit: str) -> Path:
+def sources(commit: str) -> Path:
+    """Returns a folder with the files of a commit."""
     git = ["git", "-C", ROOT]
     name = subprocess.run(
         [*git, "rev-parse", "--verify", f"{commit}^{{commit}}"],

@@ -1,9 +1,9 @@
 """Runs `recordings/script.txt` on a real ledger and hub, and describes each step's result.
 
-    python -m tests.released.results 0.5.0
+    python -m tests.released.results
 
-records a release's results, which `test_results.py` compares with today's. A result is a set of
-facts, such as `exit=0` or `.bills[].unit:str`. A later release may add facts, but must keep all.
+records the last release's results, which `test_results.py` compares with today's. A result is a set
+of facts, such as `exit=0` or `.bills[].unit:str`. A later release may add facts, but must keep all.
 """
 
 import asyncio
@@ -11,7 +11,6 @@ import json
 import os
 import re
 import shlex
-import sys
 import tempfile
 import time
 import tomllib
@@ -25,7 +24,7 @@ import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 from tests.apps.gateway import fake_model
 from tests.earlier_clock import earlier_clock
-from tests.released.programs import RELEASES, TODAY, python_sources
+from tests.released.programs import LAST, RELEASES, TODAY, python_sources
 
 from tallystick_cluster.layout import free_addresses
 
@@ -36,7 +35,7 @@ Results = dict[str, set[str]]  # by step
 _VALUES = {"code", "object", "view", "cost", "total", "ok", "prompt_tokens", "input_tokens"}
 _IDENTIFIERS = ("model", "name")
 _OF_THE_MACHINE = (".problems", ".warnings", ".alarms")  # these lists may be empty elsewhere
-_STEP = re.compile(r"(?:\[([\d.]+)\] )?(eventually )?(?:(\w+) = )?(.+)")
+_STEP = re.compile(r"(eventually )?(?:(\w+) = )?(.+)")
 _ADMIN_TOKEN = "t" * 40
 _SETTLE_S = 3  # before an eventual result is recorded
 _PATIENCE_S = 40  # until an eventual result must match its recording
@@ -57,22 +56,18 @@ for line in lines:
 
 
 class Step(NamedTuple):
-    since: str
     eventually: str
     name: str
     text: str
 
 
-def read_script(version: str | None = None) -> list[Step]:
-    """Returns the steps that a release has, or all steps."""
+def read_script() -> list[Step]:
     lines = (RECORDINGS / "script.txt").read_text().splitlines()
-    steps = [Step(*_STEP.fullmatch(x).groups("")) for x in lines if x and not x.startswith("#")]
-    later = [*RELEASES][[*RELEASES].index(version) + 1 :] if version else []
-    return [step for step in steps if step.since not in later]
+    return [Step(*_STEP.fullmatch(x).groups("")) for x in lines if x and not x.startswith("#")]
 
 
-def read_recording(version: str) -> Results:
-    recorded = json.loads((RECORDINGS / f"{version}.json").read_text())
+def read_recording() -> Results:
+    recorded = json.loads((RECORDINGS / f"{LAST}.json").read_text())
     return {step: set(facts.split()) for step, facts in recorded.items()}
 
 
@@ -234,10 +229,10 @@ async def missing_facts(expected: Mapping[str, set[str]]) -> Results:
     return missing
 
 
-async def _results_of(version: str) -> Results:
+async def _released_results() -> Results:
     results = {}
-    async with _installed(python_sources(RELEASES[version])) as release:
-        for step in read_script(version):
+    async with _installed(python_sources(RELEASES[LAST])) as release:
+        for step in read_script():
             await asyncio.sleep(_SETTLE_S if step.eventually else 0)
             results[step.text] = await release.run(step)
     return results
@@ -250,13 +245,13 @@ def _without_implied(facts: set[str]) -> set[str]:
     return facts - containers - {fact.rpartition(":")[0] for fact in facts}
 
 
-async def record(version: str) -> None:
-    """Saves the facts on which two runs of a release agree."""
-    first, second = await _results_of(version), await _results_of(version)
+async def record() -> None:
+    """Saves the facts on which two runs of the last release agree."""
+    first, second = await _released_results(), await _released_results()
     agreed = {step: _without_implied(first[step] & second[step]) for step in first}
     recorded = {step: " ".join(sorted(facts)) for step, facts in agreed.items()}
-    (RECORDINGS / f"{version}.json").write_text(json.dumps(recorded, indent=0) + "\n")
+    (RECORDINGS / f"{LAST}.json").write_text(json.dumps(recorded, indent=0) + "\n")
 
 
 if __name__ == "__main__":
-    asyncio.run(record(sys.argv[1]))
+    asyncio.run(record())

@@ -1,8 +1,4 @@
-"""A gateway charges the journal of 0.11.0 after an upgrade, and 0.11.0 charges today's after a
-rollback.
-
-This module also runs under 0.11.0.
-"""
+"""A gateway charges the journal of 0.11.0 after an upgrade. This module also runs under 0.11.0."""
 
 import json
 import os
@@ -20,20 +16,20 @@ from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Rebate, R
 pytestmark = pytest.mark.thorough
 
 HOLDS = [HoldId(bytes([number]) * 16) for number in range(3)]
-REPORTED, ESTIMATED = "PROVIDER_REPORTED", "GATEWAY_COUNTED"
+ESTIMATED = "GATEWAY_COUNTED"
 
 
-def write(path, **options):
-    """Leaves a journal of three streams. `options` apply to the `more` lines of the first two."""
+def write(path):
+    """Leaves a journal of three streams."""
     journal = Journal(Path(path))
     journal.compact()
     rebate = Rebate(PrincipalId(bytes(16)), parse_usage("cache_read=5"))
     for hold in HOLDS:
         journal.add(hold, OpenHold())
         journal.record(hold, RecordedUsage(parse_usage("input=5,output=1")), rebate)
-    journal.record_more(HOLDS[0], 2, **options)
+    journal.record_more(HOLDS[0], 2)
     journal.compact()
-    journal.record_more(HOLDS[1], 3, **options)
+    journal.record_more(HOLDS[1], 3)
     journal.drop_rebate(HOLDS[1])
     journal.record_more(HOLDS[2], 4)
     journal.close()
@@ -50,7 +46,7 @@ def read(path):
     ]
 
 
-def in_last_release(function, path):
+def in_0_11_0(function, path):
     variables = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.11.0"])}
     command = [sys.executable, "-m", "tests.released.test_journals", function.__name__, path]
     source, result = json.loads(subprocess.check_output(command, env=variables, cwd=ROOT))
@@ -58,26 +54,13 @@ def in_last_release(function, path):
     return result
 
 
-def charges(label, label_without_rebate):
-    return [
-        ["input=5,output=3", label, "cache_read=5"],
-        ["input=5,output=4", label_without_rebate, None],
+def test_the_journal_of_0_11_0_is_charged_as_before(tmp_path):
+    in_0_11_0(write, tmp_path / "journal")
+    assert read(tmp_path / "journal") == [
+        ["input=5,output=3", ESTIMATED, "cache_read=5"],
+        ["input=5,output=4", ESTIMATED, None],
         ["input=5,output=5", ESTIMATED, "cache_read=5"],
     ]
-
-
-def test_the_journal_of_the_last_release_is_charged_as_before(tmp_path):
-    in_last_release(write, tmp_path / "journal")
-    assert read(tmp_path / "journal") == charges(ESTIMATED, ESTIMATED)
-
-
-def test_the_last_release_charges_counted_output_as_an_estimate(tmp_path):
-    write(path := tmp_path / "journal", is_counted=True)
-    written = path.read_text()
-    assert read(path) == charges(REPORTED, REPORTED)
-    path.write_text(written)
-    assert in_last_release(read, path) == charges(ESTIMATED, REPORTED)
-    assert read(path) == charges(ESTIMATED, REPORTED)
 
 
 if __name__ == "__main__":

@@ -1,24 +1,17 @@
-"""Upgrades three nodes from a release to the current code while two programs keep paying.
+"""Upgrades three nodes from the last release to the current code while two programs keep paying.
 
-    make test-upgrade                               # the last release
-    python -m tests.released.upgrade 958846b        # 0.1.0, with version 1 of the rules
-    python -m tests.released.upgrade ba0f914e       # with version 2
+One program (payer.py) uses the release's SDK, and the other the current one. Each node is restarted
+with the current code on the same directory, the leader last. The operator then upgrades the rules
+to the newest version, and a fourth node joins and becomes leader. Both programs must keep paying
+after each step.
 
-The first run builds the release, which takes minutes. One program (payer.py) uses the release's
-SDK, and the other the current one. Each node is restarted with the current code on the same
-directory, the leader last. The operator then upgrades the rules to the newest version, and a fourth
-node joins and becomes leader. Both programs must keep paying after each step.
-
-It prints the payments in each step and the longest wait for a response. It exits with 1 if a
+It prints the payments in each step and the longest wait for a response. It finds a fault if a
 payment failed, is missing or is duplicated, if nodes differ, or if an earlier receipt no longer
 verifies.
 """
 
-import argparse
 import json
 import subprocess
-import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -29,7 +22,7 @@ from threading import Condition, Thread
 from tests.campaign.run import settle
 from tests.cluster.nodes import until
 from tests.released import payer
-from tests.released.programs import ROOT, TODAY, Program, build
+from tests.released.programs import TODAY, Program
 
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, start_node, stop_nodes, wait_ready
@@ -228,18 +221,3 @@ def play(release: Program, directory: Path) -> list[str]:
         stop_nodes(upgrade.layout)
         holdings = read_holdings(upgrade.layout)
     return faults + compare(holdings, AcknowledgementLog(), digest)
-
-
-def main() -> int:
-    """Upgrades a cluster from the given commit. The exit code is 1 on any problem."""
-    parser = argparse.ArgumentParser(prog="python -m tests.released.upgrade")
-    parser.add_argument("commit", help="a released one, of this repository's history")
-    release = build(parser.parse_args().commit)
-    with tempfile.TemporaryDirectory(prefix="upgrade-", dir=ROOT / ".build") as directory:
-        faults = play(release, Path(directory))
-    print(*faults, f"{len(faults)} faults", sep="\n")
-    return 1 if faults else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

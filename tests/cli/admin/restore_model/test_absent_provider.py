@@ -9,7 +9,7 @@ import pytest
 from tests.cli.admin.restore_model.real_world import RealWorld
 from tests.cli.admin.restore_model.story import DECIDE
 from tests.cluster.nodes import until
-from tests.released.programs import RELEASES, TODAY, python_sources
+from tests.released.programs import LAST, RELEASES, TODAY, python_sources
 
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.backup.restore.node_directory import restore_node
@@ -21,8 +21,8 @@ PAY = "issue alice.usd 1 USD -k alice"
 
 
 def released(world, line):
-    """Runs a command of release 0.7.0 as provider 1, and returns its exit code and output."""
-    variables = {"PYTHONPATH": python_sources(RELEASES["0.7.0"]), "TALLYSTICK_PROFILE": "ledger"}
+    """Runs a command of the last release as provider 1, and returns its exit code and output."""
+    variables = {"PYTHONPATH": python_sources(RELEASES[LAST]), "TALLYSTICK_PROFILE": "ledger"}
     done = subprocess.run(
         [TODAY.binaries / "tallystick", *line.split()],
         cwd=world.home(1),
