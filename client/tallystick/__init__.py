@@ -45,7 +45,7 @@ _NAMES: Final = {
         NettingRefused NoLeader NoRoute NodeClockJumped NotFound NotPriced OutcomeUnknown Overloaded
         PayeeOverloaded PaymentError PaymentExpired PaymentReturned PaymentUnderWay PaymentUnproved
         PriceRefused PrincipalNotFound ProtocolError QuoteNotFound QuoteRefused RecordRefused
-        RecoveryRefused ReferenceConflict ReferenceTaken ReferenceUsed Refused RelationNotFound
+        RecoveryRefused ReferenceConflict ReferenceUsed Refused RelationNotFound
         RepriceRefused StorageFull TallystickError TooLate UnitNotFound UnknownKey VoucherLowered
         WrongSide ZoneRefused
     """,

@@ -95,7 +95,6 @@ from tallystick.errors import QuoteRefused as QuoteRefused
 from tallystick.errors import RecordRefused as RecordRefused
 from tallystick.errors import RecoveryRefused as RecoveryRefused
 from tallystick.errors import ReferenceConflict as ReferenceConflict
-from tallystick.errors import ReferenceTaken as ReferenceTaken
 from tallystick.errors import ReferenceUsed as ReferenceUsed
 from tallystick.errors import Refused as Refused
 from tallystick.errors import RelationNotFound as RelationNotFound

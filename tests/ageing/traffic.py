@@ -122,8 +122,8 @@ class Traffic:
         client.units.issue("USD", "treasury.USD", USD, signer=treasury)
         client.units.burn("USD", "treasury.USD", self._amount(), signer=treasury)
         client.units.set_credit_limit("USD", "buyer.USD", self._amount(), signer=treasury)
-        for is_unique in (True, False):
-            options = {"reference": f"rent {clock.Month.current()}", "unique": is_unique}
+        for name in ("idempotency_key", "reference"):
+            options = {name: f"rent {clock.Month.current()}"}
             client.payments.transfer(*_PARTIES, self._amount(), **options, signer=spender)
         with pytest.raises(InsufficientFunds):
             client.payments.transfer(*_PARTIES, 10**6 * USD, signer=spender)

@@ -35,7 +35,7 @@ async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> Non
     run_ahead(market)
     ahead_ns = market.cluster.clock() + HOUR_NS
     receipt = await market.client.payments.transfer(
-        market.payer_account, market.payee_account, 1, reference=7, unique=True
+        market.payer_account, market.payee_account, 1, idempotency_key=7
     )
     assert receipt.timestamp_ns >= ahead_ns
     async with market.new_client() as client:

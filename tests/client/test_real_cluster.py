@@ -234,7 +234,7 @@ def test_client_with_a_slow_clock_can_pay(layout: ClusterLayout, accounts: Accou
             read_key=payee.signer,
             surroundings=slow,
         ) as client:
-            client.payments.transfer(till, shop, 3, reference=time.time_ns(), unique=True)
+            client.payments.transfer(till, shop, 3, idempotency_key=time.time_ns())
         assert payee.accounts.balance(shop) == before + 3
 
 

@@ -92,7 +92,7 @@ class Agent:
             to = record.destination
             amount, reference = to.amount - (does == "cheat"), reference_of(hold)
             paid = await self.there.payments.transfer(
-                self._pool, to.account, amount, reference=reference, unique=True
+                self._pool, to.account, amount, idempotency_key=reference
             )
             terms = record.maximum, CaptureSource.PROVIDER_REPORTED, True
             await self.here.send(Capture(hold, *terms, destination=to, delivered=paid.sequence))

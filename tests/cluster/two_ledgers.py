@@ -83,7 +83,7 @@ class Trip:
             there.accounts[to],
             amount,
             reference=reference_of(self.hold),
-            unique=unique,
+            idempotency_key=reference_of(self.hold) if unique else None,
             signer=there.signers[by],
         )
         self.paid_at = receipt.sequence

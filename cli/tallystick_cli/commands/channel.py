@@ -21,7 +21,6 @@ from typing import Annotated
 
 import typer
 
-from tallystick.building.references import resolve_idempotency_key
 from tallystick.errors import InvalidArgument, OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import KeyFile, new_key_file, read_key_file, write_key_file
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
@@ -35,11 +34,9 @@ from tallystick_cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
     AmountOptions,
-    IdempotencyKeyOption,
     JsonOption,
     Options,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
     receipt_data,
 )
 from tallystick_cli.support.output import CommandFailed, Report, Table, json_amounts, json_fields
@@ -65,7 +62,7 @@ _Channel = Annotated[str, typer.Argument(help="Channel ID, as printed by `channe
 
 @app.command("open", cls=AmountCommand)
 def open_(
-    options: AmountOptions,
+    options: PaymentOptions,
     payer: Annotated[str, typer.Argument(help="Account that funds the deposit, by name or ID.")],
     payee: Annotated[
         str, typer.Argument(help="Account that can redeem the vouchers, by name or ID.")
@@ -86,15 +83,11 @@ def open_(
             help="ID of an open or closed channel whose key to reuse. Default: generate a new key."
         ),
     ] = "",
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Open a payment channel with a deposit from the payer's account.
 
     Requires the payer's OWNER key. With --key-of, a SPEND key is sufficient.
     """
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         parsed = opened.amount(amount, debit)
@@ -109,8 +102,8 @@ def open_(
                 held.key,
                 add_key=not key_of,
                 challenge_s=seconds,
-                reference=reference,
-                unique=unique,
+                reference=options.reference,
+                idempotency_key=options.idempotency_key,
             )
         except OutcomeUnknown as error:
             ledger_id = opened.client.ledger_id

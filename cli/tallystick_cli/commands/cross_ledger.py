@@ -13,7 +13,7 @@ import typer
 from tallystick import limits
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import Introduction
-from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
+from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route, key_conflict
 from tallystick.cross_ledger.routing import amount_formatter
 from tallystick.errors import (
     ConfigurationError,
@@ -24,7 +24,7 @@ from tallystick.errors import (
 from tallystick.texts.amounts import ParsedAmount, parse_amount
 from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.text_files import write_text
-from tallystick_cli.support.options import MAX_SECONDS, Options
+from tallystick_cli.support.options import MAX_SECONDS, Options, PaymentOptions
 from tallystick_cli.support.output import Report
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import AccountId
@@ -57,13 +57,7 @@ class CrossLedgerOptions:
 
 
 def transfer(
-    options: Options,
-    sides: tuple[str, str],
-    words: Sequence[str],
-    terms: CrossLedgerOptions,
-    reference: str,
-    *,
-    unique: bool,
+    options: PaymentOptions, sides: tuple[str, str], words: Sequence[str], terms: CrossLedgerOptions
 ) -> None:
     """Pays an account on another ledger through a relayer and saves the receipts."""
     (payer, name), out = sides, _output_directory(terms.out or Path())
@@ -71,12 +65,12 @@ def transfer(
         account, payee = opened.book.account(payer), RemoteAddressBook(opened.directory).get(name)
         amount, at_most = _parse_amounts(opened, account, payee, words, terms.at_most)
         bridges, spend = opened.client.bridges, amount.symbol != payee.symbol
-        begun = bridges.find(account, reference) if unique else None
-        if begun is not None:
-            _require_same(begun, payee, amount.steps, reference, spend=spend)
+        key = options.idempotency_key
+        if key is not None and (begun := bridges.find(account, key)):
+            _require_same(begun, payee, amount.steps, key, spend=spend)
             _print_note(
                 options,
-                f"A payment with reference {reference} was already started; it is not repeated.",
+                f"A payment with reference {key} was already started; it is not repeated.",
             )
         else:
             held_s = terms.held_days * _DAY_S if terms.held_days else limits.DEFAULT_MOST_HELD_S
@@ -105,14 +99,14 @@ def transfer(
                 name,
                 route.amount,
                 from_account=account,
-                reference=reference,
-                unique=unique,
+                reference=options.reference,
+                idempotency_key=key,
                 at_most=route.price,
                 via=route.agent,
                 most_held_s=route.held_s,
             )
             _print_note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the relayer.")
-        with _with_error_advice(payer, can_repeat=unique):
+        with _with_error_advice(payer, can_repeat=key is not None):
             paid = bridges.outcome(begun, deadline_s=0 if terms.dry_run else terms.wait_s)
         report = _payment_report(opened, paid, None if terms.dry_run else out, name)
     options.print(report)
@@ -183,14 +177,14 @@ def _parse_amounts(
 
 
 def _require_same(
-    first: BegunPayment, payee: Introduction, steps: int, reference: str, *, spend: bool
+    first: BegunPayment, payee: Introduction, steps: int, key: str, *, spend: bool
 ) -> None:
     """Raises if the idempotency key was already used for a different payment."""
     amount = first.destination.amount
     # A spend amount covers the price, and exceeds it by less than the cost of one more minor unit.
     fits = 0 <= steps - first.price <= first.price // amount + 2 if spend else steps == amount
     if not fits or first.destination != Destination.of(payee.ledger_id, payee.account, amount):
-        raise first.taking(reference)
+        raise key_conflict(key, first)
 
 
 def _offer_report(opened: Session, account: AccountId, payee: Introduction, route: Route) -> Report:

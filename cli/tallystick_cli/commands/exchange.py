@@ -4,15 +4,11 @@ from typing import Annotated
 
 import typer
 
-from tallystick.building.references import resolve_idempotency_key
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.options import (
     AmountArgument,
-    AmountOptions,
-    IdempotencyKeyOption,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
 )
 from tallystick_cli.support.posted_records import read_back
 from tallystick_ledger.records import Transfer
@@ -23,7 +19,7 @@ app = typer.Typer(help="Exchange one unit for another at a market maker's quoted
 
 @app.command(cls=AmountCommand)
 def exchange(
-    options: AmountOptions,
+    options: PaymentOptions,
     payer: Annotated[
         str, typer.Argument(help="Your account that pays the market maker, by name or ID.")
     ],
@@ -34,12 +30,8 @@ def exchange(
     quote: Annotated[
         str, typer.Option(help="Signed exchange quote, as printed by `quote exchange`.")
     ],
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Atomically exchange AMOUNT for another unit at a market maker's quoted rate."""
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     read = ExchangeQuote.from_hex(quote)
     read.verify()
     with options.session(sends=True, owner=payer) as opened:
@@ -47,7 +39,12 @@ def exchange(
         parsed = opened.amount(amount, debit)
         output = read.output_of(parsed.steps)
         receipt = opened.client.payments.exchange(
-            debit, receiving, parsed.steps, quote=read, reference=reference, unique=unique
+            debit,
+            receiving,
+            parsed.steps,
+            quote=read,
+            reference=options.reference,
+            idempotency_key=options.idempotency_key,
         )
         posted = read_back(opened.client, receipt)
         steps = posted.record.amount if isinstance(posted.record, Transfer) else parsed.steps

@@ -12,7 +12,7 @@ from typing import Annotated
 import typer
 
 from tallystick.building.draft import build
-from tallystick.building.references import reference_number, resolve_idempotency_key
+from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.grants import GrantState
@@ -28,10 +28,8 @@ from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
     AmountOptions,
-    IdempotencyKeyOption,
     Options,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
 )
 from tallystick_cli.support.output import (
     CommandFailed,
@@ -68,7 +66,7 @@ _Party = Annotated[str, typer.Argument(help="One of the two principals, by name 
 
 @grant_app.command("make", cls=AmountCommand)
 def make(
-    options: AmountOptions,
+    options: PaymentOptions,
     pool: Annotated[str, typer.Argument(help="Your account that funds the grant.")],
     grantee: Annotated[
         str, typer.Argument(help="Principal whose usage the grant pays for, by name or ID.")
@@ -113,9 +111,6 @@ def make(
             help="Exclusivity key, in hex. No two active grants to a grantee can have the same key."
         ),
     ] = "",
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Create a grant of AMOUNT that pays a share of another principal's charges.
 
@@ -124,7 +119,6 @@ def make(
     under a hold of 5, but only 0.10 under a hold of 20. Grants never pay for extensions, overruns
     or late captures.
     """
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     lists, share = [_list(text) for text in (models, regions)], _parse_ratio(ratio)
     with options.session(sends=True, owner=pool) as opened:
         account, party = opened.book.account(pool), opened.book.principal(grantee)
@@ -142,8 +136,8 @@ def make(
             regions=lists[1],
             registrar=opened.book.principal(registrar) if registrar else PrincipalId(NO_ID),
             exclusivity=parse_id("key", exclusivity) if exclusivity else NO_ID,
-            reference=reference,
-            unique=unique,
+            reference=options.reference,
+            idempotency_key=options.idempotency_key,
         )
         record = read_back(opened.client, created.receipt).record
         steps, most = parsed.steps, 0

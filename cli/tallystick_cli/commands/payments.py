@@ -7,7 +7,6 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.building.references import resolve_idempotency_key
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick_cli.commands import cross_ledger
@@ -19,9 +18,7 @@ from tallystick_cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
     AmountOptions,
-    IdempotencyKeyOption,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
     posted_report,
 )
 from tallystick_cli.support.output import Report
@@ -66,21 +63,21 @@ def _abroad(text: str, *names: str, **more: Any) -> object:  # noqa: ANN401 - ty
 
 @issue_app.command(cls=AmountCommand)
 def issue(
-    options: AmountOptions,
+    options: PaymentOptions,
     to: Annotated[str, typer.Argument(help="Account that receives the funds, by name or ID.")],
     amount: AmountArgument,
     unit: _Unit = "",
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Issue new funds to an account, as the unit's issuer."""
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=_issuer_matcher(to, amount, unit)) as opened:
         account = opened.book.account(to)
         parsed, unit_id = _parse_amount(opened, amount, unit, account)
         receipt = opened.client.units.issue(
-            unit_id, account, parsed.steps, reference=reference, unique=unique
+            unit_id,
+            account,
+            parsed.steps,
+            reference=options.reference,
+            idempotency_key=options.idempotency_key,
         )
         steps = amount_posted(opened.client, receipt, parsed.steps)
         did = (
@@ -91,22 +88,22 @@ def issue(
 
 @burn_app.command(cls=AmountCommand)
 def burn(
-    options: AmountOptions,
+    options: PaymentOptions,
     account: Annotated[
         str, typer.Argument(help="Your account to remove the funds from, by name or ID.")
     ],
     amount: AmountArgument,
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Destroy funds in one of your accounts, as the unit's issuer."""
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=account) as opened:
         debit = opened.book.account(account)
         parsed, unit_id = _parse_amount(opened, amount, "", debit)
         receipt = opened.client.units.burn(
-            unit_id, debit, parsed.steps, reference=reference, unique=unique
+            unit_id,
+            debit,
+            parsed.steps,
+            reference=options.reference,
+            idempotency_key=options.idempotency_key,
         )
         steps = amount_posted(opened.client, receipt, parsed.steps)
         did = f"Burned {opened.format_amount(steps, unit_id)} of {opened.book.account_name(debit)}"
@@ -150,14 +147,11 @@ def credit(
 
 @transfer_app.command(cls=AmountCommand)
 def transfer(
-    options: AmountOptions,
+    options: PaymentOptions,
     payer: Annotated[str, typer.Argument(help="Your account to pay from, by name or ID.")],
     payee: _Payee = None,
     amount: _AmountUnlessFile = None,
     file: _PayoutFile = None,
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
     at_most: Annotated[
         str | None,
         _abroad(
@@ -203,10 +197,9 @@ def transfer(
     An amount in the payee's unit is the amount delivered. An amount in your own unit is the maximum
     that you spend.
     """
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     terms = cross_ledger.CrossLedgerOptions(at_most, via, held_days, wait_s, out, dry_run)
     if file is not None:
-        _require_only_file(payee, reference, unique, terms)
+        _require_only_file(options, payee, terms)
         payout.pay_file(options, payer, file, dry_run=dry_run)
         return
     if payee is None or not amount:
@@ -216,7 +209,7 @@ def transfer(
             "write: tallystick transfer PAYER --file FILE.",
         )
     if "@" in payee and payee not in options.book().accounts:
-        cross_ledger.transfer(options, (payer, payee), amount, terms, reference, unique=unique)
+        cross_ledger.transfer(options, (payer, payee), amount, terms)
         return
     if terms != cross_ledger.CrossLedgerOptions():
         raise InvalidArgument(
@@ -224,23 +217,22 @@ def transfer(
             advice="--at-most, --via, --held-days, --wait-s, --out and --dry-run are for payees "
             "such as provider@north.",
         )
-    _transfer_here(options, (payer, payee), amount, reference, unique=unique)
+    _transfer_here(options, (payer, payee), amount)
 
 
 def _transfer_here(
-    options: AmountOptions,
-    accounts: tuple[str, str],
-    amount: Sequence[str],
-    reference: str,
-    *,
-    unique: bool,
+    options: PaymentOptions, accounts: tuple[str, str], amount: Sequence[str]
 ) -> None:
     payer, payee = accounts
     with options.session(sends=True, owner=payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         parsed = opened.amount(amount, debit)
         receipt = opened.client.payments.transfer(
-            debit, credit, parsed.steps, reference=reference, unique=unique
+            debit,
+            credit,
+            parsed.steps,
+            reference=options.reference,
+            idempotency_key=options.idempotency_key,
         )
         steps = amount_posted(opened.client, receipt, parsed.steps)
         sides = [opened.book.account_name(each) for each in (debit, credit)]
@@ -255,9 +247,9 @@ def _transfer_here(
 
 
 def _require_only_file(
-    payee: str | None, reference: str, unique: bool, terms: cross_ledger.CrossLedgerOptions
+    options: PaymentOptions, payee: str | None, terms: cross_ledger.CrossLedgerOptions
 ) -> None:
-    if payee is not None or reference != "0" or unique:
+    if payee is not None or options.reference != "0" or options.idempotency_key is not None:
         raise InvalidArgument(
             "--file has the payees, amounts and keys. Nothing was paid.",
             advice="Omit PAYEE, AMOUNT, --reference and --idempotency-key.",

@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from tallystick.building.references import resolve_idempotency_key
 from tallystick.errors import InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.off_ledger.quotes import Quote
@@ -26,9 +25,7 @@ from tallystick_cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
     AmountOptions,
-    IdempotencyKeyOption,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
     receipt_data,
 )
 from tallystick_cli.support.session import Session
@@ -116,7 +113,7 @@ _Regions = Annotated[
 
 @reserve_app.command(cls=AmountCommand)
 def reserve(
-    options: AmountOptions,
+    options: PaymentOptions,
     payer: Annotated[str, typer.Argument(help="Account to hold the funds on, by name or ID.")],
     payee: Annotated[
         str, typer.Argument(help="Account that can capture the funds, by name or ID.")
@@ -125,9 +122,6 @@ def reserve(
     seconds: Annotated[
         float, typer.Option(min=1, max=MAX_SECONDS, help="Seconds until the hold expires.")
     ] = 60.0,
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
     card: Annotated[str, typer.Option(help="ID of the rate card that prices the hold.")] = "",
     quote: Annotated[
         str, typer.Option(help="Signed quote that prices the hold, instead of a rate card.")
@@ -164,7 +158,6 @@ def reserve(
 
     A rate card or quote can fix the prices.
     """
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     if card and quote:
         raise InvalidArgument(
             "--card and --quote are mutually exclusive.", advice="Pass only one of them."
@@ -193,8 +186,8 @@ def reserve(
             credit,
             parsed.steps,
             expires_in_s=seconds,
-            reference=reference,
-            unique=unique,
+            reference=options.reference,
+            idempotency_key=options.idempotency_key,
             terms=terms,
             quote=quoted,
             mandate=choose_mandate(opened, mandate, debit),

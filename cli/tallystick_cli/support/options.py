@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import typer
 
+from tallystick.building.references import resolve_reference
 from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, RecordRefused
 from tallystick.keys.keyfile import Signer, read_key_file
@@ -69,16 +70,14 @@ YesOption: TypeAlias = Annotated[
         help="Skip confirmation prompts, such as the one for an amount without a unit.",
     ),
 ]
-ReferenceOption: TypeAlias = Annotated[
+_ReferenceOption: TypeAlias = Annotated[
     str,
     typer.Option(
         help="Your own reference for this transaction: a number, or a string such as pi_3Nx.",
         show_default=False,
     ),
 ]
-# `--reference X --unique` is the earlier spelling of `--idempotency-key X`.
-UniqueOption: TypeAlias = Annotated[bool, typer.Option("--unique", hidden=True)]
-IdempotencyKeyOption: TypeAlias = Annotated[
+_IdempotencyKeyOption: TypeAlias = Annotated[
     str | None,
     typer.Option(
         help="Unique reference that makes retries safe: the ledger rejects a second use. "
@@ -147,6 +146,16 @@ class Options:
 @dataclass(frozen=True)
 class AmountOptions(Options):
     yes: YesOption = False
+
+
+@dataclass(frozen=True)
+class PaymentOptions(AmountOptions):
+    reference: _ReferenceOption = "0"
+    idempotency_key: _IdempotencyKeyOption = None
+
+    def __post_init__(self) -> None:
+        """Refuses an invalid reference or key before the command connects or prompts."""
+        resolve_reference(self.reference, self.idempotency_key)
 
 
 @contextmanager

@@ -26,7 +26,6 @@ from tallystick.errors import (
     PaymentError,
     PaymentReturned,
     RecordRefused,
-    ReferenceTaken,
     ReferenceUsed,
     Refused,
     TallystickError,
@@ -38,7 +37,6 @@ _EXIT_CODES: Final[tuple[tuple[type[TallystickError], int], ...]] = (
     (OutcomeUnknown, 4),
     (PaymentReturned, 3),
     (PaymentError, 4),
-    (ReferenceTaken, 3),
     (ConnectionFailed, 5),
     (ConfigurationError, 6),
     (InvalidArgument, 2),
@@ -186,7 +184,8 @@ def describe(error: TallystickError) -> dict[str, Any]:
     if isinstance(error, OutcomeUnknown | Refused) and error.envelope_id:
         described["envelope_id"] = error.envelope_id.hex()
     if isinstance(error, RecordRefused):
-        described["envelope_id"] = error.receipt.envelope_id.hex()
+        if any(error.receipt.envelope_id):
+            described["envelope_id"] = error.receipt.envelope_id.hex()
         # 0 means nothing was committed: the signer's key is invalid, or a correction is too old
         if error.receipt.sequence:
             described["sequence"] = error.receipt.sequence + error.index

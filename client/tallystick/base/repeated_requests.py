@@ -7,11 +7,15 @@ signatures and a channel's voucher key do not count, because each attempt may co
 from dataclasses import fields, is_dataclass, replace
 from typing import Final
 
-from tallystick.building.references import Reference, is_ambiguous, reference_number
+from tallystick.building.references import (
+    Reference,
+    ResolvedReference,
+    is_ambiguous,
+    reference_number,
+)
 from tallystick.errors import (
     AmbiguousKey,
     ConnectionFailed,
-    InvalidArgument,
     RecordRefused,
     ReferenceConflict,
     ReferenceUsed,
@@ -89,24 +93,18 @@ def with_spelling(error: ReferenceUsed, key: Reference) -> ReferenceUsed:
     return ambiguous
 
 
-def first_result(error: ReferenceUsed, key: Reference, *, replay: bool) -> Created[bytes]:
+def first_result(error: ReferenceUsed, key: ResolvedReference) -> Created[bytes]:
     """Returns the receipt of the same earlier request, and the ID of any object that it created.
 
     Raises:
-        ReferenceUsed: `replay` is false, or the requests are not known to be the same.
+        ReferenceUsed: `key.replay` is false, or the requests are not known to be the same.
     """
     original = error.original
-    if replay and error.same_request and original is not None and original.receipt is not None:
+    if key.replay and error.same_request and original is not None and original.receipt is not None:
         return Created(original.made, original.receipt)
     # Without `replay`, a retry could succeed only by paying again, after the key has expired.
-    error.retryable = replay and isinstance(error.__cause__, ConnectionFailed)
-    raise with_spelling(error, key) from error.__cause__
-
-
-def check_replay(*, replay: bool, unique: bool) -> None:
-    """Raises InvalidArgument for `replay` without an idempotency key, which would pay again."""
-    if replay and not unique:
-        raise InvalidArgument("replay=True needs an idempotency_key.")
+    error.retryable = key.replay and isinstance(error.__cause__, ConnectionFailed)
+    raise with_spelling(error, key.given) from error.__cause__
 
 
 def has_ended(error: ReferenceUsed, noun: str) -> ReferenceUsed:

@@ -7,7 +7,7 @@ import hashlib
 import re
 import unicodedata
 import warnings
-from typing import Final, TypeAlias, TypeVar, cast
+from typing import Final, NamedTuple, TypeAlias, cast
 from uuid import UUID
 
 from tallystick.errors import InvalidArgument
@@ -21,7 +21,6 @@ _TOP_BIT: Final = 1 << 127
 
 Reference: TypeAlias = int | str | bytes | UUID
 """A reference or an idempotency key."""
-_Reference = TypeVar("_Reference", bound=Reference)
 
 
 class AmbiguousKeyWarning(UserWarning):
@@ -110,23 +109,40 @@ def is_ambiguous(key: Reference) -> bool:
     return key != key.strip()
 
 
-def resolve_idempotency_key(
-    key: _Reference | None, reference: _Reference, unique: bool
-) -> tuple[_Reference, bool]:
-    """Converts an optional idempotency key to a record's `reference` and `unique` fields.
+class ResolvedReference(NamedTuple):
+    """A request's reference or idempotency key. The ledger stores both in one field.
 
-    An idempotency key is stored as a unique reference.
+    Attributes:
+        given: The value as the caller wrote it.
+        number: The record's `reference`.
+        is_key: The record's `unique`: whether the value is an idempotency key.
+        replay: Whether a repeat of the request returns the first result instead of raising.
+    """
+
+    given: Reference
+    number: int
+    is_key: bool
+    replay: bool
+
+
+def resolve_reference(
+    reference: Reference, idempotency_key: Reference | None, replay: bool = False
+) -> ResolvedReference:
+    """Checks a method's arguments of the same names, and combines them.
 
     Raises:
-        InvalidArgument: The key is 0 or empty, or conflicts with `reference`.
+        InvalidArgument: A value is invalid, the key conflicts with the reference, or `replay` is
+            set without a key, which would pay again.
     """
-    if key is None:
-        if unique and (is_ambiguous(reference) or _has_invisible_characters(reference)):
-            key_number(reference)  # for its warning
-        return reference, unique
-    if reference_number(reference) not in {0, key_number(key)}:
+    number = reference_number(reference)
+    if idempotency_key is None:
+        if replay:
+            raise InvalidArgument("replay=True needs an idempotency_key.")
+        return ResolvedReference(reference, number, False, False)
+    key = key_number(idempotency_key)
+    if number not in {0, key}:
         raise InvalidArgument(
-            f"The idempotency key {key!r} conflicts with the reference {reference!r}.",
+            f"The idempotency key {idempotency_key!r} conflicts with the reference {reference!r}.",
             advice="Pass only the key: the ledger stores it as the reference.",
         )
-    return key, True
+    return ResolvedReference(idempotency_key, key, True, replay)

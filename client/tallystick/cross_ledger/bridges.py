@@ -22,12 +22,12 @@ from functools import partial
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.building.references import Reference, reference_number, resolve_reference
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_id_prefix
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
 from tallystick.cross_ledger.payment_outcomes import OutcomeTracker
-from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
+from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route, key_conflict
 from tallystick.cross_ledger.route_offers import MAX_DELIVERED
 from tallystick.cross_ledger.routing import RouteRequest, route_sort_key
 from tallystick.errors import (
@@ -36,7 +36,6 @@ from tallystick.errors import (
     InvalidArgument,
     NoRoute,
     ProtocolError,
-    ReferenceTaken,
     ReferenceUsed,
     TallystickError,
 )
@@ -242,7 +241,6 @@ class Bridges(Resource):
         *,
         from_account: AccountId | str,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         at_most: int | None = None,
         via: str = "",
@@ -257,14 +255,13 @@ class Bridges(Resource):
         Calls `begin` and then `outcome`: see those for arguments and errors. `deadline_s` covers
         both steps and defaults to one minute.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         time = TimeLeft(limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s)
         begun = await self.begin(
             payee,
             amount,
             from_account=from_account,
             reference=reference,
-            unique=unique,
+            idempotency_key=idempotency_key,
             at_most=at_most,
             via=via,
             route=route,
@@ -277,7 +274,8 @@ class Bridges(Resource):
         try:
             return await self._outcomes.wait_for(begun, signer, time.left_s or 0, is_new=is_new)
         except TallystickError as error:
-            error.retryable &= unique  # without a key, another call would start another payment
+            # Without a key, another call would start another payment.
+            error.retryable &= idempotency_key is not None
             raise
 
     async def begin(
@@ -287,7 +285,6 @@ class Bridges(Resource):
         *,
         from_account: AccountId | str,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         at_most: int | None = None,
         via: str = "",
@@ -307,7 +304,6 @@ class Bridges(Resource):
             from_account: The account to debit.
             reference: Your own ID for the payment: a string, or an integer below 2**128. It is not
                 sent to the other ledger.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: If this payment was already started with this key, the original is
                 returned, regardless of current offers. Keys last 100 days by default: see
                 `client.status()`.
@@ -321,10 +317,10 @@ class Bridges(Resource):
 
         Raises:
             NoRoute: No relayer offers these terms, or the offer in `route` has expired.
-            ReferenceTaken: The idempotency key was used for a different request.
+            ReferenceConflict: The idempotency key was used for a different request.
             TallystickError: See `routes` and `holds.reserve`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key)
         account, introduced = self._ids.account(from_account), self._resolve_payee(payee, amount)
         amount = require_amount(amount)
         destination = Destination.of(introduced.ledger_id, introduced.account, amount)
@@ -351,32 +347,44 @@ class Bridges(Resource):
                 route.offer.agent_account,
                 price,
                 expiry,
-                reference_number(reference),
-                unique,
+                resolved.number,
+                resolved.is_key,
             )
             record = build(Reserve, *fields, destination=destination)
             made = await self._connection.create(HoldId, record, signer, time.left_s)
         except (NoRoute, ReferenceUsed) as error:
-            original = error.original if isinstance(error, ReferenceUsed) else None
-            if original is not None and original.record is not None:
-                first = _begun_payment(original, account)
-            else:
-                first = await self.find(account, reference, signer=signer) if unique else None
-                if first is None and isinstance(error, NoRoute):
-                    raise
-                first = first or await self._find_payment(
-                    account, _reference_matcher(reference), signer
-                )
-            if first is None:
-                raise ReferenceTaken(
-                    f"Reference {reference!s} was already used for a different request."
-                ) from None
-            if first.destination != destination:
-                raise first.taking(reference) from None
-            return first
+            if not resolved.is_key:
+                raise
+            return await self._first_payment(error, account, destination, resolved.given, signer)
         placed = made.receipt.sequence, made.receipt.timestamp_ns
         agent = record.payee_account
         return BegunPayment(made.id, account, agent, destination, price, *placed, expiry, route)
+
+    async def _first_payment(
+        self,
+        error: NoRoute | ReferenceUsed,
+        account: AccountId,
+        destination: Destination,
+        key: Reference,
+        signer: Signer | None,
+    ) -> BegunPayment:
+        """Returns the payment to `destination` that was started with an idempotency key.
+
+        Raises:
+            NoRoute: This is `error`, and no payment has the key.
+            ReferenceConflict: The key was used for a different request.
+        """
+        refused = error if isinstance(error, ReferenceUsed) else None
+        if refused and refused.original and refused.original.record is not None:
+            first = _begun_payment(refused.original, account)
+        else:
+            first = await self.find(account, key, signer=signer)
+            if first is None and refused is None:
+                raise error
+            first = first or await self._find_payment(account, _reference_matcher(key), signer)
+        if first is None or first.destination != destination:
+            raise key_conflict(key, first, refused) from None
+        return first
 
     async def outcome(
         self,

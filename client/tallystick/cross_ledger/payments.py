@@ -7,7 +7,9 @@ from dataclasses import dataclass, field
 
 from tallystick.building.references import Reference
 from tallystick.cross_ledger.route_offers import RouteOffer
-from tallystick.errors import ReferenceTaken
+from tallystick.errors import ReferenceConflict, ReferenceUsed
+from tallystick.errors.refusals import unsent_receipt
+from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, HoldId, SequenceNumber, TimestampNs
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Destination
@@ -79,15 +81,6 @@ class BegunPayment:
     expires_at_ns: TimestampNs
     route: Route | None = None
 
-    def taking(self, reference: Reference) -> ReferenceTaken:
-        """Returns the error to raise when a different payment reuses this payment's reference."""
-        return ReferenceTaken(
-            f"Reference {reference!s} was already used for a different payee or amount, in the "
-            f"payment with hold {self.hold.hex()}.",
-            advice="Check that payment's outcome first. Use a new reference only if you intend a "
-            "separate payment.",
-        )
-
 
 @dataclass(frozen=True, slots=True)
 class BridgedPayment:
@@ -112,3 +105,22 @@ class BridgedPayment:
     sequence: SequenceNumber
     capture: SignedReceipt = field(repr=False)
     transfer: SignedReceipt = field(repr=False)
+
+
+def key_conflict(
+    key: Reference, first: BegunPayment | None, refused: ReferenceUsed | None = None
+) -> ReferenceConflict:
+    """Returns the error for a payment whose idempotency key belongs to a different request.
+
+    `first` is that request, if it is a cross-ledger payment. `refused` is the ledger's refusal, if
+    the conflict was not found before anything was sent.
+    """
+    receipt = unsent_receipt(Code.REFERENCE_USED) if refused is None else refused.receipt
+    error = ReferenceConflict(Code.REFERENCE_USED, 0, 0, receipt)
+    error.original = None if refused is None else refused.original
+    use = "a different request"
+    if first is not None:
+        use = f"a different payee or amount, in the payment with hold {first.hold.hex()}"
+    error.say(f"The idempotency key {key!s} was already used for {use}.", is_alone=True)
+    error.advice = "Check that request's outcome. Use a new key only for a separate payment."
+    return error

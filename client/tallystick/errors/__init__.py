@@ -15,7 +15,7 @@
     ├── HoldNotAccepted               a caller's hold does not match the offer: do not serve
     ├── OutcomeUnknown                sent, but the outcome is unknown: call `resolve`
     │   └── BatchInterrupted          some rows of a batch may have been paid
-    ├── NoRoute, ReferenceTaken       a cross-ledger payment was not started
+    ├── NoRoute                       a cross-ledger payment was not started
     ├── PaymentError                  a cross-ledger payment was started: see `hold`
     │   ├── PaymentReturned           the funds were returned
     │   │   └── PaymentExpired
@@ -34,7 +34,7 @@
         │       RelationNotFound
         ├── AlreadyExists
         │   └── ReferenceUsed
-        │       └── ReferenceConflict (ReferenceTaken)
+        │       └── ReferenceConflict
         │           └── AmbiguousKey (InvalidArgument)
         ├── FundsRefused
         │   └── InsufficientFunds, FundsHeld, CreditInUse, MakerCannotPay

@@ -29,16 +29,6 @@ class NoRoute(TallystickError):  # noqa: N818 - a public name
         self.reasons = dict(reasons)
 
 
-class ReferenceTaken(TallystickError):  # noqa: N818 - a public name
-    """The idempotency key was already used for a different request.
-
-    Nothing was reserved.
-    """
-
-    code = "REFERENCE_TAKEN"
-    default_advice = "Use a different reference for each payment."
-
-
 class PaymentError(TallystickError):
     """Base class for errors in which a cross-ledger payment's funds were reserved but delivery is
     not proven.

@@ -1,7 +1,6 @@
 """Exceptions for the result codes with which the ledger rejects a record."""
 
 from tallystick.errors.base import InvalidArgument
-from tallystick.errors.bridges import ReferenceTaken
 from tallystick.errors.key_lookups import KeyLookup
 from tallystick.errors.limit_messages import limit_exceeded_message
 from tallystick.errors.refusals import Receipt, RecordRefused
@@ -68,8 +67,11 @@ class ReferenceUsed(AlreadyExists, codes="REFERENCE_USED"):
         return None if self.original is None else self.original.sequence
 
 
-class ReferenceConflict(ReferenceUsed, ReferenceTaken):
-    """The idempotency key was used for a different request, so this request has not been paid."""
+class ReferenceConflict(ReferenceUsed):
+    """The idempotency key was used for a different request, so this request has not been paid.
+
+    A cross-ledger payment can find this before it sends anything. `receipt.sequence` is then 0.
+    """
 
     same_request: bool | None = False
 

@@ -12,7 +12,7 @@ from typing import Final
 from tallystick.errors.base import BY_CODE, TallystickError
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import EnvelopeId, SequenceNumber, TimestampNs
+from tallystick_ledger.ids import NO_ID, EnvelopeId, SequenceNumber, TimestampNs
 
 # code, flags, detail, reserved: format.md section 7.
 _RESULT: Final = struct.Struct("<HHIQ")
@@ -177,6 +177,12 @@ class RecordRefused(TallystickError):  # noqa: N818 - a public name
         self.details = reason if is_alone else f"Record {self.index}: {reason}"
         self.message = self.summary or self.details
         self.args = (self.details,)
+
+
+def unsent_receipt(code: Code) -> Receipt:
+    """Returns the receipt of a record that the SDK has refused itself. Its sequence number is 0."""
+    results = _RESULT.pack(code, 0, 0, 0)
+    return Receipt(EnvelopeId(NO_ID), SequenceNumber(0), TimestampNs(0), 1, results)
 
 
 def record_refused(code: Code, index: int, detail: int, receipt: Receipt) -> RecordRefused:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from tallystick.base.connection import Connection
 from tallystick.base.repeated_requests import compared, first_result, has_ended
 from tallystick.building.draft import require_amount
-from tallystick.building.references import Reference
+from tallystick.building.references import ResolvedReference
 from tallystick.errors import (
     HoldExpired,
     HoldNotFound,
@@ -58,8 +58,7 @@ class HoldRequest:
     record: ReserveRecord
     maximum: int
     life_s: float | None
-    key: Reference
-    replay: bool
+    reference: ResolvedReference
     sizing: Sizing
     signer: Signer | None
     payee: Signer | None
@@ -81,7 +80,7 @@ class HoldRequest:
             try:
                 quota = await admission.admit(payee, time) if isinstance(payee, Signer) else None
             except PayeeOverloaded:
-                if not (self.replay and await self._is_key_used(time)):
+                if not (self.reference.replay and await self._is_key_used(time)):
                     raise
             hold = await self._place(state.hold_batcher, time)
         finally:
@@ -158,7 +157,7 @@ class HoldRequest:
         connection, record = self.connection, self.record
         if not isinstance(self.sizing, WorstCase):
             error = _compared_without_size(error, replace(record, maximum=self.maximum).to_record())
-        first = first_result(error, self.key, replay=self.replay)
+        first = first_result(error, self.reference)
         (row,) = await self.read_confirmed(
             [first.id], signer=connection.signers.get(self.signer), deadline_s=time.left_s
         )

@@ -2,9 +2,9 @@
 
 from tallystick.base.connection import Connection
 from tallystick.base.method_groups import RemembersMethods
-from tallystick.base.repeated_requests import check_replay, first_result
+from tallystick.base.repeated_requests import first_result
 from tallystick.building.draft import Encodable
-from tallystick.building.references import Reference
+from tallystick.building.references import ResolvedReference
 from tallystick.errors import ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.results import Receipt
@@ -31,16 +31,12 @@ class Resource(RemembersMethods):
     async def _pay(
         self,
         record: Encodable,
-        reference: Reference,
+        reference: ResolvedReference,
         signer: Signer | None,
         deadline_s: float | None,
-        *,
-        unique: bool,
-        replay: bool,
     ) -> Receipt:
-        """Submits a record whose reference is an idempotency key if `unique` is set."""
-        check_replay(replay=replay, unique=unique)
+        """Submits a record, or returns the first receipt if its request is replayed."""
         try:
             return await self._connection.send(record, signer, deadline_s)
         except ReferenceUsed as error:
-            return first_result(error, reference, replay=replay).receipt
+            return first_result(error, reference).receipt

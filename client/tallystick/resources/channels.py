@@ -15,9 +15,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick.base.batches import send_batch
-from tallystick.base.repeated_requests import check_replay, first_result, has_ended, with_original
+from tallystick.base.repeated_requests import first_result, has_ended, with_original
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.building.references import (
+    Reference,
+    ResolvedReference,
+    resolve_reference,
+)
 from tallystick.errors import (
     AlreadyExists,
     InvalidArgument,
@@ -127,7 +131,6 @@ class Channels(Resource):
         add_key: bool = False,
         challenge_s: float = DEFAULT_CHALLENGE_S,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         signer: Signer | None = None,
@@ -144,7 +147,6 @@ class Channels(Resource):
             challenge_s: How many seconds the payee has to redeem after the payer closes. At least
                 1.
             reference: Your own ID for the channel: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first channel while it is open.
@@ -164,8 +166,7 @@ class Channels(Resource):
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
             OutcomeUnknown: The channel may have been opened. Get its ID with `id_in`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        check_replay(replay=replay, unique=unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         principal = self._connection.signers.get(signer).principal
@@ -176,8 +177,8 @@ class Channels(Resource):
             require_amount(deposit),
             int(challenge_s * NS_PER_S),
             key.public_key,
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
         )
 
         def fill(draft: Draft) -> ChannelId:
@@ -190,10 +191,10 @@ class Channels(Resource):
         try:
             channel, receipt = await self._connection.make(fill, signer, deadline_s, atomic=add_key)
         except AlreadyExists as error:
-            if not unique:
+            if not resolved.is_key:
                 raise
             channel, receipt = await self._first_channel(
-                error, record, reference, signer, deadline_s, replay=replay
+                error, record, resolved, signer, deadline_s
             )
         return Channel(
             channel,
@@ -209,11 +210,9 @@ class Channels(Resource):
         self,
         error: RecordRefused,
         record: ChannelRecord,
-        key: Reference,
+        key: ResolvedReference,
         signer: Signer | None,
         deadline_s: float | None,
-        *,
-        replay: bool,
     ) -> tuple[ChannelId, Receipt]:
         """Returns the open channel of the same earlier request, or raises."""
         payer = self._connection.signers.get(signer)
@@ -222,7 +221,7 @@ class Channels(Resource):
             error = await with_original(error, record, finder)
         if not isinstance(error, ReferenceUsed):
             raise error
-        first = first_result(error, key, replay=replay)
+        first = first_result(error, key)
         (row,) = await Confirmed(self._connection).rows(
             ChannelRow, [first.id], signer=payer, deadline_s=deadline_s
         )

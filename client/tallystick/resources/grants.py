@@ -14,9 +14,9 @@ from decimal import Decimal
 from typing import Self
 
 from tallystick import limits
-from tallystick.base.repeated_requests import check_replay, first_result
+from tallystick.base.repeated_requests import first_result
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.building.references import Reference, resolve_reference
 from tallystick.errors import InvalidArgument, ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.list_base import Listing
@@ -106,7 +106,6 @@ class Grants(
         registrar: Party = _NOBODY,
         exclusivity: bytes = NO_ID,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         signer: Signer | None = None,
@@ -136,7 +135,6 @@ class Grants(
                 related to the grantee.
             exclusivity: A 16-byte tag that no other open grant to this grantee may share.
             reference: Your own ID for the grant: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first grant instead of raising.
@@ -159,8 +157,7 @@ class Grants(
             FundsHeld: The balance is sufficient, but part of it is on hold.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        check_replay(replay=replay, unique=unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         record = build(
             Grant,
             self._ids.account(pool),
@@ -175,13 +172,13 @@ class Grants(
             self._ids.plain(ListId, regions),
             self._ids.principal(registrar),
             exclusivity,
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
         )
         try:
             return await self._connection.create(GrantId, record, signer, deadline_s)
         except ReferenceUsed as error:
-            first = first_result(error, reference, replay=replay)
+            first = first_result(error, resolved)
         return Created(GrantId(first.id), first.receipt)
 
     async def claw_back(

@@ -30,9 +30,8 @@ from typing import Any, Final
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
-from tallystick.base.repeated_requests import check_replay
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.building.references import Reference, resolve_reference
 from tallystick.errors import (
     InvalidArgument,
     LookupFailed,
@@ -121,7 +120,6 @@ class Holds(Resource):
         expires_in_s: float = DEFAULT_HOLD_S,
         expires_at_ns: TimestampNs | None = None,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         sizing: Sizing | None = None,
@@ -148,7 +146,6 @@ class Holds(Resource):
             expires_in_s: Seconds until the hold expires and uncaptured funds return. At least 1.
             expires_at_ns: The expiry in Unix nanoseconds. Overrides `expires_in_s`.
             reference: Your own ID for the hold: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
             replay: Whether the same request returns the first hold while it is open.
             sizing: A `Sizing` that starts below `maximum` and grows. Default: reserve all of it.
@@ -186,9 +183,7 @@ class Holds(Resource):
             MandateNotFound: The mandate does not exist or is not the signer's.
             MandateRefused: The mandate has ended, or open holds and charges would exceed its cap.
         """
-        if idempotency_key is not None or unique or replay:
-            reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-            check_replay(replay=replay, unique=unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         mandate = self._ids.plain(MandateId, mandate)
         if mandate != NO_ID:
             terms = terms or mandated(terms, mandate)  # which explains that they are required
@@ -204,8 +199,8 @@ class Holds(Resource):
             self._ids.account(payee_account),
             require_amount(maximum),
             expires_at_ns or _UNKNOWN_TIME,
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
             terms,
             None if quote is None else quote.signed,
             destination,
@@ -220,8 +215,7 @@ class Holds(Resource):
             record,
             record.maximum,
             expires_in_s if expires_at_ns is None else None,
-            reference,
-            replay,
+            resolved,
             sizing or WORST_CASE,
             signer,
             payee,

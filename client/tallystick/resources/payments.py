@@ -17,11 +17,7 @@ from collections.abc import Sequence
 
 from tallystick.base.batches import send_batch
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import (
-    Reference,
-    reference_number,
-    resolve_idempotency_key,
-)
+from tallystick.building.references import Reference, resolve_reference
 from tallystick.building.transfer_batches import TransferColumns, distinct_key_numbers, key_numbers
 from tallystick.building.transfer_fast_path import fast_path_transfer
 from tallystick.errors import ConfigurationError, InvalidArgument
@@ -72,7 +68,6 @@ class Payments(Resource):
         amount: int,
         *,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         signer: Signer | None = None,
@@ -87,7 +82,6 @@ class Payments(Resource):
             credit_account: The account to credit.
             amount: The amount, in minor units.
             reference: Your own ID, such as a request ID: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
@@ -102,20 +96,20 @@ class Payments(Resource):
             FundsHeld: The balance is sufficient, but part of it is on hold.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         record = fast_path_transfer(
-            debit_account, credit_account, amount, reference, unique
+            debit_account, credit_account, amount, resolved.number, resolved.is_key
         ) or build(
             Transfer,
             self._ids.account(debit_account),
             self._ids.account(credit_account),
             require_amount(amount),
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
         )
-        if not (unique or replay):
+        if not resolved.is_key:
             return await self._connection.send(record, signer, deadline_s)
-        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
+        return await self._pay(record, resolved, signer, deadline_s)
 
     async def transfer_many(
         self,
@@ -241,7 +235,6 @@ class Payments(Resource):
         *,
         quote: ExchangeQuote,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         signer: Signer | None = None,
@@ -257,7 +250,6 @@ class Payments(Resource):
             amount: The amount to pay the maker, in minor units.
             quote: The maker's signed quote, which is attached to the record.
             reference: Your own ID for the exchange: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
@@ -279,7 +271,7 @@ class Payments(Resource):
             MakerCannotPay: The maker has insufficient funds, or reached a spending limit.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         debit_account = self._ids.account(debit_account)
         receiving_account = self._ids.account(receiving_account)
         taken = build(Exchange, receiving_account, quote.output_of(amount), quote.signed)
@@ -288,12 +280,12 @@ class Payments(Resource):
             debit_account,
             credit_account,
             require_amount(amount),
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
             taken,
         )
         record = build(Transfer, *parts)
-        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
+        return await self._pay(record, resolved, signer, deadline_s)
 
     async def meter(
         self,
@@ -307,7 +299,6 @@ class Payments(Resource):
         quote: Quote | None = None,
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
@@ -329,7 +320,6 @@ class Payments(Resource):
             quote: A quote that prices the usage instead of a card. It is attached to the record.
             source: The party that counted the usage.
             reference: Your own ID for the charge: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
@@ -356,7 +346,7 @@ class Payments(Resource):
             QuoteNotFound: The quote is for another principal.
             QuoteRefused: The quote has expired, has an invalid signature, or its cap is too low.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         card = self._ids.plain(CardId, card)
         record = build(
             Meter,
@@ -367,15 +357,15 @@ class Payments(Resource):
             self._ids.plain(NameId, model),
             usage,
             source,
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
             occurred_at_ns,
             end_user,
             self._ids.plain(MandateId, mandate),
             quote is not None,
             None if quote is None else quote.signed,
         )
-        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
+        return await self._pay(record, resolved, signer, deadline_s)
 
     async def refund(
         self,
@@ -384,7 +374,6 @@ class Payments(Resource):
         reason: CorrectionReason = CorrectionReason.OTHER,
         *,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         occurred_at_ns: int = 0,
@@ -398,7 +387,6 @@ class Payments(Resource):
             amount: The refund in minor units, at most the unrefunded remainder.
             reason: The reason for the refund.
             reference: Your own ID for the refund: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
@@ -417,17 +405,17 @@ class Payments(Resource):
             FundsHeld: The balance is sufficient, but part of it is on hold.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         record = build(
             Refund,
             SequenceNumber(cited),
             require_amount(amount),
             reason,
-            reference_number(reference),
-            unique,
+            resolved.number,
+            resolved.is_key,
             TimestampNs(occurred_at_ns),
         )
-        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
+        return await self._pay(record, resolved, signer, deadline_s)
 
     async def reprice(
         self,

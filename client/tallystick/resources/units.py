@@ -9,7 +9,7 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.building.references import Reference, resolve_reference
 from tallystick.errors import (
     AccessDenied,
     ConfigurationError,
@@ -103,7 +103,6 @@ class Units(Resource):
         amount: int,
         *,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         signer: Signer | None = None,
@@ -116,7 +115,6 @@ class Units(Resource):
             credit_account: The account to credit.
             amount: The amount, in minor units.
             reference: Your own ID for the record: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
@@ -130,13 +128,13 @@ class Units(Resource):
             CapExceeded: Money and credit would exceed the unit's ceiling.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         credit_account = self._ids.account(credit_account)
         record = build(
-            Issue, unit, credit_account, require_amount(amount), reference_number(reference), unique
+            Issue, unit, credit_account, require_amount(amount), resolved.number, resolved.is_key
         )
-        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
+        return await self._pay(record, resolved, signer, deadline_s)
 
     async def burn(
         self,
@@ -145,7 +143,6 @@ class Units(Resource):
         amount: int,
         *,
         reference: Reference = 0,
-        unique: bool = False,
         idempotency_key: Reference | None = None,
         replay: bool = False,
         signer: Signer | None = None,
@@ -158,7 +155,6 @@ class Units(Resource):
             debit_account: The signer's account to debit.
             amount: The amount, in minor units.
             reference: Your own ID for the record: a string, or an integer below 2**128.
-            unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
@@ -173,13 +169,13 @@ class Units(Resource):
             FundsHeld: The balance is sufficient, but part of it is on hold.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
-        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        resolved = resolve_reference(reference, idempotency_key, replay)
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         debit_account = self._ids.account(debit_account)
         record = build(
-            Burn, unit, debit_account, require_amount(amount), reference_number(reference), unique
+            Burn, unit, debit_account, require_amount(amount), resolved.number, resolved.is_key
         )
-        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
+        return await self._pay(record, resolved, signer, deadline_s)
 
     async def set_credit_limit(
         self,

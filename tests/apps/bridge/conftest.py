@@ -74,8 +74,7 @@ class Scene:
             self.pool.account,
             to or self.payee.account,
             amount,
-            reference=int.from_bytes(hold, "little"),
-            unique=True,
+            idempotency_key=int.from_bytes(hold, "little"),
             signer=self.pool.signer,
         )
         return receipt.sequence

@@ -13,7 +13,7 @@ from tallystick import (
     Client,
     PaymentReturned,
     PaymentUnderWay,
-    ReferenceTaken,
+    ReferenceConflict,
     RouteOffer,
 )
 from tallystick.cross_ledger.introductions import make_introduction
@@ -37,7 +37,7 @@ class Payer:
 
     def begin(self, reference: int, amount: int = 5) -> BegunPayment:
         route = Route("swift", "shop@north", amount, 3_600, self.offer)
-        once = {"reference": reference, "unique": True, "route": route}
+        once = {"idempotency_key": reference, "route": route}
         return self.client.bridges.begin("shop@north", amount, from_account="alice.usd", **once)
 
 
@@ -114,6 +114,8 @@ def test_one_node_cannot_hide_the_first_payment(payer: Payer, lie, how: str) -> 
     assert payer.client.bridges.find("alice.usd", 2).hold == payer.open.hold
 
 
-def test_reference_taken_error_identifies_the_earlier_payment(payer: Payer) -> None:
-    with pytest.raises(ReferenceTaken, match=f"different payee or amount.*{payer.open.hold.hex()}"):
+def test_reference_conflict_error_identifies_the_earlier_payment(payer: Payer) -> None:
+    with pytest.raises(
+        ReferenceConflict, match=f"different payee or amount.*{payer.open.hold.hex()}"
+    ):
         payer.begin(2, amount=6)

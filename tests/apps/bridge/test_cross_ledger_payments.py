@@ -27,7 +27,7 @@ from tallystick import (
     PaymentReturned,
     PaymentUnderWay,
     PaymentUnproved,
-    ReferenceTaken,
+    ReferenceConflict,
     Scope,
     SignedReceipt,
     Signer,
@@ -97,7 +97,7 @@ def test_cheapest_relayer_pays_and_both_receipts_verify(world: TwoLedgers, alice
 def test_repeated_payment_is_found_regardless_of_relayer_responses(
     world: TwoLedgers, alice: Client
 ) -> None:
-    once = {"reference": next(REFERENCES), "unique": True}
+    once = {"idempotency_key": next(REFERENCES)}
     first, after = send(alice, **once), world.balances()
     world.swift.changes = {"fee": 999}
     with Client.from_profile(world.south, key="alice") as again:
@@ -109,15 +109,15 @@ def test_repeated_payment_is_found_regardless_of_relayer_responses(
             found = send(again, **once)
             assert (found.hold, found.price, found.fee) == (first.hold, PRICE, None)
             for other in ({"amount": AMOUNT + 1}, {"payee": "other@north"}):
-                with pytest.raises(ReferenceTaken, match="different payee or amount"):
+                with pytest.raises(ReferenceConflict, match="different payee or amount"):
                     send(again, **once, **other)
     assert world.balances() == after
 
 
-def test_reference_of_an_ordinary_hold_raises_reference_taken(alice: Client) -> None:
-    once = {"reference": next(REFERENCES), "unique": True}
+def test_reference_of_an_ordinary_hold_raises_reference_conflict(alice: Client) -> None:
+    once = {"idempotency_key": next(REFERENCES)}
     alice.holds.reserve("alice.usd", "swift.usd", 5, expires_in_s=3_600, **once)
-    with pytest.raises(ReferenceTaken, match="a different request"):
+    with pytest.raises(ReferenceConflict, match="a different request"):
         send(alice, **once)
 
 
@@ -126,7 +126,7 @@ def test_returned_payment_reports_the_reason_and_restores_balances(
     world: TwoLedgers, alice: Client, reason: int
 ) -> None:
     world.swift.does, before = reason, world.balances()
-    once = {"reference": next(REFERENCES), "unique": True}
+    once = {"idempotency_key": next(REFERENCES)}
     for _ in range(2):
         with pytest.raises(PaymentReturned) as raised:
             send(alice, **once)
@@ -359,13 +359,13 @@ def test_max_price_is_exact_to_the_minor_unit_in_any_notation() -> None:
 
 
 def test_repeating_the_payment_command_pays_once(world: TwoLedgers) -> None:
-    once = "--reference", next(REFERENCES), "--unique", "--json"
+    once = "--idempotency-key", next(REFERENCES), "--json"
     command = "transfer", "alice.usd", PAYEE
     first, after = json.loads(output_of(*command, "12.50", "USD", *once)), world.balances()
     world.swift.changes = {"gets": 35}
     assert json.loads(output_of(*command, "12.50", "USD", *once)) == first | {"fee": None}
     said = tallystick(*command, 13, "USD", *once, exit_code=3)
-    assert ("REFERENCE_TAKEN" in said, first["hold"] in said) == (True, True)
+    assert ("REFERENCE_USED" in said, first["hold"] in said) == (True, True)
     world.swift.does = ReturnReason.BUSY
     error = json.loads(run(*command, 9, "CNY", "--json").out)["error"]
     assert (error["code"], error["reason"]) == ("PAYMENT_RETURNED", "BUSY")

@@ -331,8 +331,7 @@ async def test_payee_cannot_hide_payment_by_reusing_its_reference(scene):
         payee.account,
         scene.pool.account,
         1,
-        reference=int.from_bytes(hold, "little"),
-        unique=True,
+        idempotency_key=int.from_bytes(hold, "little"),
         signer=payee.signer,
     )
     async with scene.agent():

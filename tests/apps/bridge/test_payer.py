@@ -19,7 +19,7 @@ from tallystick import (
     PaymentReturned,
     PaymentUnderWay,
     PaymentUnproved,
-    ReferenceTaken,
+    ReferenceConflict,
     Release,
     ReturnReason,
 )
@@ -88,8 +88,9 @@ async def test_a_key_starts_one_payment_even_without_offers_or_after_its_window(
     for wait_s in (0, 600, 2 * 86_400):
         await asyncio.sleep(wait_s)
         assert await payer.begin(700, idempotency_key=1) == replace(first, route=None)
-        with pytest.raises(ReferenceTaken):
+        with pytest.raises(ReferenceConflict) as caught:
             await payer.begin(701, idempotency_key=1)
+        assert (caught.value.same_request, caught.value.receipt.ok) == (False, False)
 
 
 async def test_only_matching_receipts_prove_a_payment(scene, payer):

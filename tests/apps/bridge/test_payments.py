@@ -171,8 +171,7 @@ async def test_restarted_relayer_resumes_unfinished_payments(scene):
         stranger.account,
         scene.pool.account,
         700,
-        reference=int.from_bytes(paid, "little"),
-        unique=True,
+        idempotency_key=int.from_bytes(paid, "little"),
         signer=stranger.signer,
     )
     (status,) = await read_status(scene.company.settings())

@@ -23,7 +23,7 @@ def _key_lookups(monkeypatch):
     async def pay_and_remember(self, record, key, *arguments, **options):
         receipt = await pay(self, record, key, *arguments, **options)
         first = ReplayedReceipt(*(getattr(receipt, x.name) for x in fields(receipt) if x.init))
-        used[key] = KeyLookup(first.sequence, first.timestamp_ns, 0, record, first)
+        used[key.given] = KeyLookup(first.sequence, first.timestamp_ns, 0, record, first)
         return receipt
 
     async def find_many(_self, keys, _kind, **_):

@@ -24,10 +24,10 @@ def test_reused_reference_is_listed_with_all_its_payments(run: Run, market: Fake
         "transfer till spare 20 USD --reference 1 -k alice",
     ):
         assert run(*line.split()).exit_code == 0
-    pay = "transfer {} shop 5 USD --reference 4711 --unique -k alice"
-    once = "transfer till shop 5 USD --reference 12 --unique -k alice"
+    pay = "transfer {} shop 5 USD --idempotency-key 4711 -k alice"
+    once = "transfer till shop 5 USD --idempotency-key 12 -k alice"
     note = "transfer till shop 1 USD --reference 1 -k alice"  # a reference that may repeat
-    back = "transfer shop till 2 USD --reference 4711 --unique -k bob"  # Bob's own 4711
+    back = "transfer shop till 2 USD --idempotency-key 4711 -k bob"  # Bob's own 4711
     for line in (pay.format("till"), once, note, note, back):
         assert run(*line.split()).exit_code == 0
     assert run(*pay.format("till").split()).exit_code == 3
@@ -48,7 +48,7 @@ def test_reused_reference_is_listed_with_all_its_payments(run: Run, market: Fake
 
 
 def test_duplicate_top_ups_are_listed(run: Run, market: FakeCluster) -> None:
-    top_up = ["issue", "till", "50", "USD", "--reference", "9", "--unique", "-k", "alice"]
+    top_up = ["issue", "till", "50", "USD", "--idempotency-key", "9", "-k", "alice"]
     assert run(*top_up).exit_code == 0
     assert run(*top_up).exit_code == 3
     forget(market)

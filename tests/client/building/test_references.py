@@ -7,7 +7,14 @@ from uuid import UUID
 import pytest
 from tests.cli.commands.command_line import cluster, market, run
 
-from tallystick import AmbiguousKeyWarning, Client, InvalidArgument, ReferenceUsed, reference_number
+from tallystick import (
+    AmbiguousKeyWarning,
+    Client,
+    InvalidArgument,
+    ReferenceUsed,
+    Transfer,
+    reference_number,
+)
 from tallystick.building.references import key_number
 from tallystick_ledger.ids import HoldId
 from tallystick_ledger.proofs.cross_ledger import reference_of
@@ -69,7 +76,7 @@ def test_empty_and_negative_references_are_refused(text):
     ["transfer till shop 1 USD", "issue till 1 USD", "burn till 1 USD", "reserve till shop 1 USD"],
 )
 def test_nodes_without_lookups_get_a_search_for_the_earlier_record(run, command):
-    words = (*command.split(), "-k", "alice", "--unique", "--reference")
+    words = (*command.split(), "-k", "alice", "--idempotency-key")
     sequence = run(*words, "pi_3Nx", "--json").json["receipt"]["sequence"]
     assert run(*words, "pi_other").exit_code == 0
     again = run(*words, "pi_3Nx")
@@ -88,7 +95,7 @@ def test_a_relayers_transfer_is_found_by_the_id_of_its_hold(run):
 
 @pytest.mark.usefixtures("market")
 def test_a_number_too_large_for_a_reference_is_treated_as_text(run):
-    words = ("transfer", "till", "shop", "1 USD", "-k", "alice", "--unique", "--reference")
+    words = ("transfer", "till", "shop", "1 USD", "-k", "alice", "--idempotency-key")
     assert run(*words, str(2**128)).exit_code == 0
     assert run(*words, str(reference_number(str(2**128)))).exit_code == 3
 
@@ -96,9 +103,9 @@ def test_a_number_too_large_for_a_reference_is_treated_as_text(run):
 @pytest.mark.usefixtures("market")
 def test_the_sdk_treats_a_text_and_its_number_alike():
     with Client.from_profile(Path(), key="alice") as client:
-        client.payments.transfer("till", "shop", 1, reference="pi_3Nx", unique=True)
+        client.payments.transfer("till", "shop", 1, idempotency_key="pi_3Nx")
         with pytest.raises(ReferenceUsed):
-            client.payments.transfer("till", "shop", 1, reference=PI_3NX, unique=True)
+            client.payments.transfer("till", "shop", 1, idempotency_key=PI_3NX)
 
 
 @pytest.mark.usefixtures("market")
@@ -110,7 +117,6 @@ def test_the_idempotency_key_option_is_a_unique_reference(run, command):
     words = (*command.split(), "-k", "alice")
     assert run(*words, "--idempotency-key", "pi_3Nx").exit_code == 0
     assert run(*words, "--idempotency-key", "pi_3Nx").exit_code == 3
-    assert run(*words, "--reference", "pi_3Nx", "--unique").exit_code == 3
     assert run(*words, "--idempotency-key", "pi_other", "--reference", "7").exit_code == 2
 
 
@@ -119,7 +125,10 @@ def test_an_idempotency_key_pays_once():
     with Client.from_profile(Path(), key="alice") as client:
         pay = partial(client.payments.transfer, "till", "shop", 1)
         pay(idempotency_key="pi_3Nx")
-        for again in ({"idempotency_key": PI_3NX}, {"reference": "pi_3Nx", "unique": True}):
+        for again in (
+            {"idempotency_key": PI_3NX},
+            {"reference": "pi_3Nx", "idempotency_key": PI_3NX},
+        ):
             with pytest.raises(ReferenceUsed):
                 pay(**again)
         for wrong in (0, "0", "", -1):
@@ -127,3 +136,21 @@ def test_an_idempotency_key_pays_once():
                 pay(idempotency_key=wrong)
         with pytest.raises(InvalidArgument, match="conflicts"):
             pay(idempotency_key="pi_other", reference=7)
+
+
+@pytest.mark.usefixtures("market")
+@pytest.mark.parametrize(("key", "stored"), [("pi_3Nx", PI_3NX), ("17", 17), (17, 17)])
+def test_a_key_finds_the_payment_that_stored_it_as_a_unique_reference(run, key, stored):
+    with Client.from_profile(Path(), key="alice") as client:
+        till, shop = map(client._connection.ids.account, ("till", "shop"))
+        client.send(Transfer(till, shop, client.read_amount("1 USD"), stored, unique=True))
+        left = client.accounts.balance(till)
+        pay = partial(client.payments.transfer, till, shop, client.read_amount("1 USD"))
+        with pytest.raises(ReferenceUsed):
+            pay(idempotency_key=key)
+        with pytest.raises(TypeError):
+            pay(reference=key, unique=True)
+        words = ("transfer", "till", "shop", "1 USD", "-k", "alice")
+        assert run(*words, "--idempotency-key", str(key)).exit_code == 3
+        assert run(*words, "--reference", str(key), "--unique").exit_code == 2
+        assert client.accounts.balance(till) == left

@@ -45,8 +45,7 @@ async def test_metered_usage_is_paid_immediately(market: Market) -> None:
         model=model,
         usage=usage,
         source=CaptureSource.GATEWAY_COUNTED,
-        reference=7,
-        unique=True,
+        idempotency_key=7,
         end_user=b"e" * 16,
     )
     assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 15
@@ -57,7 +56,7 @@ async def test_metered_usage_is_paid_immediately(market: Market) -> None:
     assert (record.usage, record.end_user) == (usage, b"e" * 16)
     with pytest.raises(errors.ReferenceUsed):
         await market.client.payments.meter(
-            *accounts, 15, card=card, model=model, usage=usage, reference=7, unique=True
+            *accounts, 15, card=card, model=model, usage=usage, idempotency_key=7
         )
     await market.client.payments.refund(receipt.sequence, 5, signer=market.payee)
     assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 10

@@ -87,9 +87,9 @@ async def test_unknown_and_foreign_accounts_raise_errors(market: Market) -> None
 
 async def test_unique_reference_cannot_be_reused(market: Market) -> None:
     pair = (market.payer_account, market.payee_account)
-    await market.client.payments.transfer(*pair, 5, reference=77, unique=True)
+    await market.client.payments.transfer(*pair, 5, idempotency_key=77)
     with pytest.raises(errors.ReferenceUsed):
-        await market.client.payments.transfer(*pair, 5, reference=77, unique=True)
+        await market.client.payments.transfer(*pair, 5, idempotency_key=77)
     await market.client.payments.transfer(*pair, 5, reference=77)
     assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 10
 

@@ -56,7 +56,7 @@ async def test_payments_keep_their_terms_and_idempotency_keys(client, signed):
     terms |= {"providers": CARD, "models": MODEL, "regions": ITEM}
     for given, unique in (
         ({"idempotency_key": 9}, True),
-        ({"reference": 9, "unique": True}, True),
+        ({"reference": 9, "idempotency_key": 9}, True),
         ({"reference": 9}, False),
     ):
         key = {"reference": 9, "unique": unique}

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick.building.references import key_number, resolve_idempotency_key
+from tallystick.building.references import key_number
 from tallystick.errors import CorrectionTooLate, InvalidArgument, OutcomeUnknown, RecordRefused
 from tallystick.keys.keyfile import Signer
 from tallystick.prices import parse_usage
@@ -38,10 +38,8 @@ from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
     AmountOptions,
-    IdempotencyKeyOption,
     Options,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
 )
 from tallystick_cli.support.output import Report, Table, format_age, json_amounts, json_fields
 from tallystick_cli.support.posted_records import amount_posted, read_back, try_read
@@ -86,7 +84,7 @@ _Reason = Annotated[
 
 @refund_app.command(cls=AmountCommand)
 def refund(
-    options: AmountOptions,
+    options: PaymentOptions,
     cited: _Cited,
     amount: Annotated[
         list[str] | None,
@@ -97,29 +95,29 @@ def refund(
         ),
     ] = None,
     reason: _Reason = "other",
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
     call: _WholeCall = False,
 ) -> None:
     """Refund all or part of a payment that you received."""
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     if not (amount or call):
         raise InvalidArgument("No amount was specified.", advice="Add AMOUNT or --call.")
-    if call and reference != "0" and not unique:
+    if call and options.reference != "0" and options.idempotency_key is None:
         raise InvalidArgument(
             "--call cannot store a --reference, because its refunds need idempotency keys.",
             advice="Pass it as --idempotency-key.",
         )
     with _session(options, cited, of_payee=True) as opened:
         if call:
-            key = key_number(reference) if unique else 0
+            key = 0 if options.idempotency_key is None else key_number(options.idempotency_key)
             report = _refund_call(opened, cited, amount or (), key, _parse_reason(reason))
         else:
             steps, account = _parse_amount(opened, cited, amount or (), of_payee=True)
             with _naming_rest_of_call(opened, cited, account, _REFUND_CALL):
                 receipt = opened.client.payments.refund(
-                    cited, steps, _parse_reason(reason), reference=reference, unique=unique
+                    cited,
+                    steps,
+                    _parse_reason(reason),
+                    reference=options.reference,
+                    idempotency_key=options.idempotency_key,
                 )
             report = _report_refund(CorrectionReport(opened, cited, account), receipt, steps)
     options.print(report)

@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from tallystick.building.references import resolve_idempotency_key
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
@@ -20,10 +19,8 @@ from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
     AmountOptions,
-    IdempotencyKeyOption,
     Options,
-    ReferenceOption,
-    UniqueOption,
+    PaymentOptions,
     signed_report,
 )
 from tallystick_cli.support.output import Report, Table, format_age, json_amounts, json_fields
@@ -47,7 +44,7 @@ _S_PER_DAY = 86_400
 
 @app.command(cls=AmountCommand)
 def meter(
-    options: AmountOptions,
+    options: PaymentOptions,
     payer: Annotated[str, typer.Argument(help="Account that pays, by name or ID.")],
     payee: Annotated[str, typer.Argument(help="Provider's account, by name or ID.")],
     model: Annotated[str, typer.Option(help="Model that was used, by name or ID.")],
@@ -79,9 +76,6 @@ def meter(
             "active one."
         ),
     ] = "",
-    reference: ReferenceOption = "0",
-    unique: UniqueOption = False,
-    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Pay for usage at rate card or quoted prices, without a hold.
 
@@ -89,7 +83,6 @@ def meter(
     --idempotency-key charges nothing while the ledger retains the key: by default for 100 days.
     `tallystick status` shows the period.
     """
-    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     counts = read_usage(usage, used or [], tier, region)
     if card and quote:
         raise InvalidArgument(
@@ -109,7 +102,8 @@ def meter(
         # If the price or the mandate is looked up, a repeat may build another record than the first
         # attempt did. So the earlier record is searched for first.
         may_differ = charge is None or mandate == AUTO
-        if may_differ and unique and (earlier := metered.recorded_as(reference)):
+        key = options.idempotency_key
+        if may_differ and key is not None and (earlier := metered.recorded_as(key)):
             charge, receipt = earlier
         else:
             mandate_id = choose_mandate(opened, mandate, debit)
@@ -123,8 +117,8 @@ def meter(
                 model=charge.model,
                 usage=charge.usage,
                 mandate=mandate_id,
-                reference=reference,
-                unique=unique,
+                reference=options.reference,
+                idempotency_key=options.idempotency_key,
             )
         posted = read_back(opened.client, receipt)
         steps = posted.sum_effects(Cause.METER) or charge.amount
