@@ -137,7 +137,9 @@ FOLDER_LAYERS: Final = {
 _SQL_MODULES: Final = frozenset({"psycopg", "sqlalchemy", "tallystick_gateway.store.schema"})
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
 # The third-party modules available to each package: see the extras in pyproject.toml.
-_SDK: Final = frozenset({"google", "grpc", "nacl", "pydantic", "pydantic_settings", "tomlkit"})
+_SDK: Final = frozenset(
+    {"cachetools", "google", "grpc", "nacl", "pydantic", "pydantic_settings", "tomlkit"}
+)
 _NODE: Final = frozenset(
     {
         "cryptography",

@@ -6,6 +6,8 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from cachetools import FIFOCache
+
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
@@ -25,7 +27,7 @@ class DefaultPayee:
     ) -> None:
         self._read_account = read_account
         self._connection = connection
-        self._is_own: dict[AccountId, bool] = {}
+        self._is_own = FIFOCache[AccountId, bool](limits.MAX_PAYEE_ACCOUNTS)
         self._denied_until_s = -math.inf  # in event loop time
 
     async def find(self, payer: Signer | None, account: AccountId, time: TimeLeft) -> Signer | None:
@@ -55,7 +57,5 @@ class DefaultPayee:
             return False
         except TallystickError:  # placing the hold reports an outage
             return False
-        if len(self._is_own) >= limits.MAX_PAYEE_ACCOUNTS:
-            self._is_own.clear()
         self._is_own[account] = row is not None and row.owner == signer.principal
         return self._is_own[account]

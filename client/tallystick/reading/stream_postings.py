@@ -4,8 +4,9 @@ An EXTEND or a TOP_UP names no account, so its posting needs the hold or channel
 earlier record of the stream, from the ledger's state, or else from the account's history.
 """
 
-from collections import OrderedDict
 from collections.abc import Sequence
+
+from cachetools import FIFOCache
 
 from tallystick import limits
 from tallystick.errors import ArchiveUnavailable, ConnectionFailed
@@ -25,7 +26,7 @@ class StreamPostings:
 
     def __init__(self, reader: Reader, key: SigningKey, deadline_s: float) -> None:
         self._reader, self._context = reader, (key, deadline_s)
-        self._origins = OrderedDict[tuple[AccountId, bytes], Origin]()
+        self._origins = FIFOCache[tuple[AccountId, bytes], Origin](limits.MAX_STREAM_ORIGINS)
 
     async def changes(self, entries: Sequence[Entry]) -> tuple[Change, ...]:
         changes: list[Change] = []
@@ -33,7 +34,7 @@ class StreamPostings:
             step = postings_of(record, account, await self._needed_origins(account, record))
             changes += [Change(account, posting, record) for posting in step.postings]
             if record.made in step.learned:
-                self._remember(account, record.made, step.learned[record.made])
+                self._origins[account, record.made] = step.learned[record.made]
         return tuple(changes)
 
     async def _needed_origins(
@@ -49,13 +50,8 @@ class StreamPostings:
             or await self._from_state(account, record, named)
             or await self._from_history(account, record, named)
         )
-        self._remember(account, named, origin)
-        return {named: origin}
-
-    def _remember(self, account: AccountId, named: bytes, origin: Origin) -> None:
         self._origins[account, named] = origin
-        if len(self._origins) > limits.MAX_STREAM_ORIGINS:
-            self._origins.popitem(last=False)
+        return {named: origin}
 
     async def _from_state(
         self, account: AccountId, record: HistoryRecord, named: bytes

@@ -13,6 +13,8 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 
+from cachetools import FIFOCache
+
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.signing import peer_handshake
@@ -34,7 +36,7 @@ class Handshakes:
         self._secrets: dict[bytes, bytes] = {}  # keyed by the peer's ledger key
         self._keys: dict[int, list[bytes]] = {}
         # In arrival order, and per node, so that one node cannot evict another's proofs.
-        self._seen: dict[int, dict[bytes, None]] = {}
+        self._seen: dict[int, FIFOCache[bytes, None]] = {}
         self.set_peers(membership.others(identity.raft_id).values())
 
     def set_peers(self, nodes: Iterable[Member], tables: Iterable[bytes] = ()) -> None:
@@ -55,7 +57,7 @@ class Handshakes:
                     self._secrets[key] = secret
                     self._raft_ids.setdefault(key, node.raft_id)
                     self._keys.setdefault(node.raft_id, []).append(key)
-        self._seen = {each: self._seen.get(each, {}) for each in self._keys}
+        self._seen = {each: self._seen.get(each, FIFOCache(MAX_SEEN_PROOFS)) for each in self._keys}
 
     def create_proof(self, peer: int, *, is_next: bool = False) -> bytes:
         """Returns a new proof of identity to send to `peer`. With `is_next`, the proof is for the
@@ -78,8 +80,7 @@ class Handshakes:
         if peer is None or not peer_handshake.is_good(self._secrets[sender], beginning):
             return 0
         seen = self._seen[peer]
-        is_new = beginning not in seen
+        if beginning in seen:
+            return 0
         seen[beginning] = None
-        if len(seen) > MAX_SEEN_PROOFS:
-            del seen[next(iter(seen))]
-        return peer if is_new else 0
+        return peer

@@ -51,6 +51,7 @@ from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.incarnations import Incarnations
 from tallystick_node.peers.restore_epochs import RestoreEpoch
 from tallystick_node.peers.wire import LANES, Hello, PeerRefusalError, Refusal
+from tallystick_proto.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
 
@@ -239,7 +240,7 @@ class PeerStream:
         self._listed: frozenset[bytes] | None = None  # None accepts any key
         self._warned: dict[str, str] = {}  # the latest reason, by address
         self._closed_s = time.monotonic()
-        self._pause_s = RECONNECT_FIRST_S
+        self._backoff = Backoff(RECONNECT_FIRST_S, RECONNECT_LONGEST_S)
         self.has_connected = asyncio.Event()
 
     @property
@@ -298,10 +299,9 @@ class PeerStream:
                 if self._closed_s != closed_s:  # the address worked
                     break
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._pause_s):
+                async with asyncio.timeout(self._backoff.next_delay_s()):
                     await self.has_connected.wait()
             self.has_connected.clear()
-            self._pause_s = min(2 * self._pause_s, RECONNECT_LONGEST_S)
 
     async def _serve(self) -> None:
         """Runs one connection until it fails."""
@@ -364,7 +364,7 @@ class PeerStream:
             )
         self._connection, self.connected_to = connection, self.address
         self._warned.clear()
-        self._pause_s = RECONNECT_FIRST_S
+        self._backoff.reset()
         try:
             await connection.run_until_closed()
         except Exception as error:

@@ -4,13 +4,14 @@ The amounts are estimates: the ledger alone decides whether a hold is created.
 """
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 from weakref import WeakValueDictionary
+
+from cachetools import LRUCache
 
 from tallystick import AccountId, AsyncClient, GrantId, GrantState, TallystickError
 from tallystick_gateway import limits
@@ -215,17 +216,14 @@ class Allowances:
     def __init__(self, client: AsyncClient, holds: Holds) -> None:
         self._client = client
         self._holds = holds
-        self._known = OrderedDict[object, KnownAllowance]()
+        self._known = LRUCache[object, KnownAllowance](limits.MAX_CACHE_ENTRIES)
         self._accounts = WeakValueDictionary[AccountId, _Spending]()
 
     def of(self, payer: Payer, payee: Payee) -> KnownAllowance:
         key = payer.account, payer.spend_key or payer.mandate_to(payee), payee
         if (known := self._known.get(key)) is None:
-            if len(self._known) >= limits.MAX_CACHE_ENTRIES:
-                self._known.popitem(last=False)
             spending = self._accounts.setdefault(payer.account, _Spending())
             known = self._known[key] = KnownAllowance(_Bound(spending))
-        self._known.move_to_end(key)
         return known
 
     async def refresh(self, known: KnownAllowance, payer: Payer, payee: Payee) -> None:

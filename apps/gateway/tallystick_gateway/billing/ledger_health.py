@@ -12,6 +12,8 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
+from cachetools import FIFOCache
+
 from tallystick import (
     AsyncClient,
     Client,
@@ -49,7 +51,8 @@ class LedgerHealth:
         self._reachable = asyncio.Event()
         self._reachable.set()
         self._probe: asyncio.Task[None] | None = None
-        self._throttled: dict[bytes, float] = {}  # until when, by principal or public key
+        # Until when each principal or public key is throttled.
+        self._throttled = FIFOCache[bytes, float](limits.MAX_CACHE_ENTRIES)
         self._quorum_check: asyncio.Task[bool] | None = None
         self._quorum_valid_until_s = 0.0
         self._full_until_s = -inf
@@ -126,8 +129,6 @@ class LedgerHealth:
         if isinstance(error, StorageFull):
             self._full_until_s = asyncio.get_running_loop().time() + limits.LEDGER_FULL_S
         elif isinstance(error, Overloaded) and customer is not None:
-            if len(self._throttled) >= limits.MAX_CACHE_ENTRIES:
-                self._throttled.clear()
             self._throttled[customer] = asyncio.get_running_loop().time() + limits.THROTTLE_S
             raise Throttled(max(limits.THROTTLE_S, error.retry_after_s)) from error
         if isinstance(error, ConnectionFailed | NoLeader):

@@ -14,11 +14,12 @@ what the nearest coarser one costs (`Pricing.fit`), so no count is free and none
 import hashlib
 import hmac
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import product
 from typing import Final, NamedTuple
+
+from cachetools import LRUCache
 
 from tallystick import (
     AsyncClient,
@@ -380,8 +381,9 @@ class QuoteSigner:
         self._cards_by_model: dict[str, list[ListedCard]] = {}
         self._matching: dict[RoutePrices, list[tuple[CardRow, Pricing]]] = {}
         self._outdated: dict[RoutePrices, list[tuple[CardRow, Pricing]]] = {}
-        self._cache: OrderedDict[tuple[PrincipalId, RoutePrices, int, bool, int], Pricing]
-        self._cache = OrderedDict()
+        self._cache = LRUCache[tuple[PrincipalId, RoutePrices, int, bool, int], Pricing](
+            limits.MAX_CACHE_ENTRIES
+        )
 
     @property
     def routes(self) -> list[RoutePrices]:
@@ -404,7 +406,8 @@ class QuoteSigner:
         tables |= self._share_quotes(each for each in routes if each.has_bands)[0]
         self._names = ids
         self._tables = {route: tables[route] for route in routes}
-        self._cache, self._matching, self._outdated = OrderedDict(), {}, {}
+        self._cache.clear()
+        self._matching, self._outdated = {}, {}
         # Reversed, so that each model keeps its first route, preferring one with bands.
         preferred = sorted(routes, key=lambda each: not each.has_bands)
         self.published_routes = {each.model: each for each in reversed(preferred)}
@@ -456,12 +459,9 @@ class QuoteSigner:
             quote = self._sign(table, customer, discount, period)
             terms = quote.terms(self._names[NameKind.MODEL, model], overrun=Overrun.CAP)
             meters = {meter: self._names[NameKind.METER, meter.label] for meter in table[model]}
-            if len(self._cache) >= limits.MAX_CACHE_ENTRIES:
-                self._cache.popitem(last=False)
             self._cache[key] = Pricing(
                 terms, meters, self._client.now_ns, quote, max_prompt_tokens=route.first_threshold
             )
-        self._cache.move_to_end(key)
         return self._cache[key]
 
     def card_pricing(self, route: RoutePrices, at_ns: int = 0) -> Pricing | None:

@@ -15,8 +15,10 @@ import time
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakValueDictionary
+
+from cachetools import FIFOCache
 
 from tallystick import (
     AccessDenied,
@@ -41,7 +43,6 @@ from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.problems import refusals
 from tallystick_gateway.problems.errors import ApiError
 
-_T = TypeVar("_T")
 _KINDS: Final = (Kind.RESERVE, Kind.EXTEND, Kind.CAPTURE)
 _HOLD: Final = slice(8, 24)  # in an EXTEND or a CAPTURE
 _MAX_PAUSE_S: Final = 1.0  # a slower page has waited for a node, and not worked
@@ -144,8 +145,8 @@ class CallHistory:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._locks = WeakValueDictionary[AccountId, asyncio.Lock]()
-        self._cache: dict[Hashable, _FoundCalls] = {}
-        self._suspended: dict[Hashable, _CaptureSearch] = {}
+        self._cache = FIFOCache[Hashable, _FoundCalls](limits.MAX_CACHED_SEARCHES)
+        self._suspended = FIFOCache[Hashable, _CaptureSearch](_MAX_SUSPENDED)
         self._next_page_at = 0.0
         self._archive_retry_at = 0.0
 
@@ -214,12 +215,12 @@ class CallHistory:
                 return _FoundCalls()  # the provider has left
             if any(search.add(x, payer, view, size) for x in page.records) or not page.page_token:
                 found = search.result(size)
-                _cache_put(self._cache, key, found, limits.MAX_CACHED_SEARCHES)
+                self._cache[key] = found
                 return found
             search.page_token = page.page_token
         if sum(map(len, search.waiting.values())) <= 2 * limits.MAX_SEARCHED_RECORDS:
             search.expires_at = time.monotonic() + _SUSPENDED_LIFE_S
-            _cache_put(self._suspended, key, search, _MAX_SUSPENDED)
+            self._suspended[key] = search
         raise refusals.rate_limited("The search for your calls is unfinished. Retry to continue.")
 
     async def _page(self, view: HistoryView, search: _CaptureSearch, before_ns: int) -> RecordPage:
@@ -245,12 +246,6 @@ class CallHistory:
         spent_s = time.monotonic() - started_at
         await asyncio.sleep(min(spent_s / limits.HISTORY_SHARE - spent_s, _MAX_PAUSE_S))
         return page
-
-
-def _cache_put(cache: dict[Hashable, _T], key: Hashable, value: _T, max_count: int) -> None:
-    cache[key] = value
-    if len(cache) > max_count:
-        del cache[next(iter(cache))]
 
 
 def _merge(results: list[_FoundCalls], size: int) -> tuple[list[Call], int]:

@@ -6,6 +6,8 @@ The pause is computed, not stored. So it ends with a login, or with a change of 
 from functools import partial
 from typing import Final
 
+from cachetools import FIFOCache
+
 from tallystick_gateway import limits
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import people
@@ -37,7 +39,7 @@ class IdlePeople:
         self._database = database
         self._after_s = pause_after_s(settings)
         self._threads = database.new_pool("people", 1)
-        self._allowed_until: dict[str, int] = {}  # by member ID
+        self._allowed_until = FIFOCache[str, int](limits.MAX_CACHED_KEYS)  # by member ID
 
     async def is_paused(self, member_id: str) -> bool:
         """Raises DatabaseUnavailable if the last login cannot be read."""
@@ -50,8 +52,6 @@ class IdlePeople:
         last_login = await self._database.run(
             partial(people.last_login, database, member_id), self._threads
         )
-        if len(self._allowed_until) >= limits.MAX_CACHED_KEYS:
-            self._allowed_until.clear()
         # A member without a login cannot be paused sooner than if it logged in now.
         until = self._allowed_until[member_id] = (last_login or now) + self._after_s
         return now >= until

@@ -4,10 +4,11 @@ While the database does not answer, no API key is accepted, because it may have 
 """
 
 import logging
-from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from typing import Final
+
+from cachetools import LRUCache
 
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
@@ -32,7 +33,7 @@ class KeyCache:
         self._lookup_threads = database.new_pool("keys", limits.DATABASE_THREADS)
         self._poll = partial(database.run, threads=database.new_pool("poll", 1), is_logged=False)
         self._lookups = 0
-        self._cache: OrderedDict[tuple[str, ...], tuple[ApiKey, Payer]] = OrderedDict()
+        self._cache = LRUCache[tuple[str, ...], tuple[ApiKey, Payer]](limits.MAX_CACHED_KEYS)
 
     async def find(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
@@ -48,7 +49,6 @@ class KeyCache:
         if self._database.is_unreachable:
             raise DatabaseUnavailable(NO_ANSWER)
         if query in self._cache:
-            self._cache.move_to_end(query)
             return self._cache[query]
         if self._lookups >= limits.MAX_KEY_LOOKUPS:
             raise DatabaseUnavailable("Too many API key lookups are in progress.")
@@ -63,8 +63,6 @@ class KeyCache:
             self._lookups -= 1
         if found and revision == self.revision:  # else its eviction may already have passed
             self._cache[query] = found
-            if len(self._cache) > limits.MAX_CACHED_KEYS:
-                self._cache.popitem(last=False)
         return found
 
     async def refresh(self) -> None:

@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from typing import Any, Final, TypeVar, cast
 from weakref import WeakValueDictionary
 
+from cachetools import FIFOCache
+
 from tallystick_gateway import limits
 from tallystick_gateway.isolation.memory import MemoryBudget
 from tallystick_gateway.problems import refusals
@@ -92,11 +94,9 @@ class RateLimit:
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
-        self._times: dict[Hashable, deque[float]] = {}
+        self._times = FIFOCache[Hashable, deque[float]](limits.MAX_CACHE_ENTRIES)
 
     def add(self, caller: Hashable) -> None:
-        if caller not in self._times and len(self._times) >= limits.MAX_CACHE_ENTRIES:
-            del self._times[next(iter(self._times))]
         self._times.setdefault(caller, deque(maxlen=self._per_minute)).append(time.monotonic())
 
     def wait_s(self, caller: Hashable) -> float:

@@ -1,9 +1,10 @@
 """Remembers which upstream served a conversation, for as long as its prompt cache is warm."""
 
 import asyncio
-from collections import OrderedDict
 from contextlib import suppress
 from functools import partial
+
+from cachetools import FIFOCache
 
 from tallystick_gateway import limits
 from tallystick_gateway.problems.errors import DatabaseUnavailable
@@ -14,7 +15,7 @@ from tallystick_gateway.store.async_database import AsyncDatabase
 class Conversations:
     def __init__(self, database: AsyncDatabase) -> None:
         self._database = database
-        self._recent: OrderedDict[str, tuple[str, int]] = OrderedDict()
+        self._recent = FIFOCache[str, tuple[str, int]](limits.MAX_CACHE_ENTRIES)
         self._unwritten: dict[str, tuple[str, int]] = {}
         self._has_unwritten = asyncio.Event()
 
@@ -32,9 +33,6 @@ class Conversations:
             upstream,
             self._database.blocking.now_s() + int(limits.PROMPT_CACHE_S),
         )
-        self._recent.move_to_end(conversation)
-        if len(self._recent) > limits.MAX_CACHE_ENTRIES:
-            self._recent.popitem(last=False)
         if self._database.is_shared and not self._database.is_unreachable:
             self._unwritten[conversation] = entry
             self._has_unwritten.set()

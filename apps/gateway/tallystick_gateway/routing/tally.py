@@ -5,6 +5,8 @@ from decimal import Decimal
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from cachetools import FIFOCache
+
 from tallystick_gateway import limits
 from tallystick_gateway.apis.vendor_cost import VendorCost
 from tallystick_gateway.problems.server_faults import ServerFault
@@ -49,7 +51,9 @@ class Tally:
         self.sale_count = self.uncapped_count = 0
         self._cut_off_by = deque[Route | None](maxlen=limits.TALLY_CALLS)
         # Each customer's latest calls, so that a busy customer does not hide another's failures.
-        self._calls: dict[bytes, deque[tuple[float, ServerFault | None]]] = {}
+        self._calls = FIFOCache[bytes, deque[tuple[float, ServerFault | None]]](
+            limits.TALLY_CUSTOMERS
+        )
         # When the latest few customers have failed, since the last served call.
         self._unserved: dict[Failure, dict[bytes, float]] = {}
 
@@ -139,8 +143,6 @@ class Tally:
         calls = self._calls.pop(customer, None) or deque(maxlen=limits.TALLY_CALLS)
         calls.append((now, fault))
         self._calls[customer] = calls
-        if len(self._calls) > limits.TALLY_CUSTOMERS:
-            del self._calls[next(iter(self._calls))]
 
 
 def _are_many(fault: ServerFault, failed: Counter[bytes], totals: Counter[bytes]) -> bool:

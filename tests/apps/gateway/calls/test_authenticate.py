@@ -159,6 +159,12 @@ async def test_a_lookup_that_a_poll_overtakes_is_not_cached(keys, database, cach
     assert await callers("ben", "ben") == ["ben", INVALID]
 
 
+@pytest.fixture
+def two_cached_keys(monkeypatch):
+    monkeypatch.setattr(limits, "MAX_CACHED_KEYS", 2)
+
+
+@pytest.mark.usefixtures("two_cached_keys")
 async def test_lookups_are_limited_but_cached_keys_need_none(database, callers, monkeypatch):
     async def slow(work, _):
         del database.run
@@ -168,7 +174,6 @@ async def test_lookups_are_limited_but_cached_keys_need_none(database, callers, 
         return work()
 
     monkeypatch.setattr(limits, "MAX_KEY_LOOKUPS", 1)
-    monkeypatch.setattr(limits, "MAX_CACHED_KEYS", 2)
     await callers("ann", "ben", "ann", "solo", "unknown")
     database.run = slow
     assert await callers("eve") == ["eve"]
