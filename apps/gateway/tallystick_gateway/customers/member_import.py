@@ -228,10 +228,10 @@ def _plain_fields(fields: dict[str, str], unit: str, delimiter: str) -> dict[str
 
 
 def _identity(text: str) -> str:
-    """Also reads an address as mail programs copy it. Refuses a row that was not split."""
+    """Also reads an address as mail programs copy it. Refuses an unsplit row, and mere symbols."""
     if address := _ADDRESS.fullmatch(normalize(text)):
         return address[1]
-    if re.search(r"[@,;\t]", text):
+    if re.search(r"[@,;\t]", text) or (text.strip() and not any(map(str.isalnum, text))):
         raise Rejected("%(value)s is not one address or name.", "member", value=text[:40])
     return normalize(text)
 

@@ -74,6 +74,7 @@ def test_bare_addresses_and_restrictions(day):
         ("email,monthly\n,5", "Line 2: A member needs"),
         ("email,expires\na@x,01/02/2030", "Invalid date"),
         ("a@x,5\nemail,monthly\nz@x,5", "Line 1: It is above the header"),
+        ("```\nemail\na@x\n```", "Line 4: ``` is not one"),
         ('email,name\na@x,"Ann', "quotes are unbalanced"),
         ("email\na\x1b[0m@x", "printable"),
     ],
