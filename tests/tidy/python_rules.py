@@ -102,7 +102,7 @@ FOLDER_LAYERS: Final = {
     "tallystick_cluster": "* dev testing shop commands admin_plugin",
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """
-        * distance drivers session concurrency report history growth swarm run rate_sweep baselines
+        * distance drivers session concurrency report swarm run rate_sweep baselines
         options archive gateway scaling bench
     """,
     "tallystick_cli": "support * commands",
