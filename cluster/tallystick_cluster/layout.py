@@ -29,7 +29,7 @@ from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import read_toml, write_text
 from tallystick_admin import pki
-from tallystick_admin.commands.addresses import is_loopback, parse_host
+from tallystick_admin.addresses import is_loopback, parse_host
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
 from tallystick_admin.genesis_parameters import DEFAULT_ORIGIN, GenesisParameters

@@ -23,10 +23,10 @@ from tallystick import Client
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin import pki
+from tallystick_admin.addresses import local_address
 from tallystick_admin.agreed_membership import agreed_restorations, newest_status
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.backup.restore.node_directory import is_restored
-from tallystick_admin.commands.addresses import local_address
 from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
 from tallystick_admin.file_names import find_authority
 from tallystick_admin.node_status import POLL_S

@@ -19,16 +19,16 @@ from tallystick.texts.escaping import for_terminal
 from tallystick.texts.text_files import write_text
 from tallystick.transport.node_pool import require_address
 from tallystick_admin import pki
+from tallystick_admin.addresses import (
+    is_loopback,
+    parse_host,
+    read_place,
+)
 from tallystick_admin.agreed_membership import (
     agreed_restorations,
     has_recorded_address,
 )
 from tallystick_admin.certificates import Nodes, authorities_in
-from tallystick_admin.commands.addresses import (
-    is_loopback,
-    parse_host,
-    read_place,
-)
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join_steps import load_ledger_info, read_join_file
 from tallystick_admin.errors import ClusterError

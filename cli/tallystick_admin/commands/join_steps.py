@@ -8,14 +8,14 @@ from pathlib import Path
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin import pki
-from tallystick_admin.agreed_membership import (
-    agreed_membership,
-    require_proof,
-)
-from tallystick_admin.commands.addresses import (
+from tallystick_admin.addresses import (
     NodeAddresses,
     read_place,
     settings,
+)
+from tallystick_admin.agreed_membership import (
+    agreed_membership,
+    require_proof,
 )
 from tallystick_admin.founder_profile import ProfileFiles, try_write_profile
 from tallystick_cli.support.operators.provider_proofs import parse_proofs

@@ -17,8 +17,7 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_admin.agreed_membership import has_recorded_address
-from tallystick_admin.commands.addresses import (
+from tallystick_admin.addresses import (
     NodeAddresses,
     all_interfaces,
     is_loopback,
@@ -26,6 +25,7 @@ from tallystick_admin.commands.addresses import (
     node_ports,
     parse_host,
 )
+from tallystick_admin.agreed_membership import has_recorded_address
 from tallystick_admin.commands.admit import sign
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join_steps import read_join_file, require_place, with_proposal

@@ -14,8 +14,8 @@ from pathlib import Path
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import read_key_file, write_key_file
 from tallystick.texts.text_files import read_text, write_text
+from tallystick_admin.addresses import NodeAddresses
 from tallystick_admin.bundles import prove_provider
-from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.join_steps import initialise_joining, make_keys
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.genesis import Genesis

@@ -16,8 +16,8 @@ import typer
 import tallystick_node.structlog_without_rich  # noqa: F401 - before any module that logs
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
+from tallystick_admin.addresses import read_places, settings
 from tallystick_admin.backup.audit.replay import NodeBlocks, write_log
-from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_admin.commands.admit import admit
 from tallystick_admin.commands.audit import open_store
 from tallystick_admin.commands.error_conversion import error_text

@@ -28,8 +28,7 @@ from tallystick.keys.keyfile import existing_or_new
 from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
-from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest, prove_provider
-from tallystick_admin.commands.addresses import (
+from tallystick_admin.addresses import (
     CLIENT_PORT,
     METRICS_HOST,
     NodeAddresses,
@@ -39,6 +38,7 @@ from tallystick_admin.commands.addresses import (
     read_place,
     settings,
 )
+from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest, prove_provider
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.genesis import ORIGIN, operator_data, operator_facts, operator_key
 from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption, RulesOption

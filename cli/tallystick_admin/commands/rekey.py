@@ -13,7 +13,7 @@ from typing import Annotated
 import typer
 
 from tallystick.texts.text_files import write_text
-from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.addresses import NodeAddresses
 from tallystick_admin.commands.admit import sign
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join_steps import make_keys

@@ -11,7 +11,7 @@ import typer
 from tallystick import Client, ConfigurationError, InvalidArgument, TallystickError
 from tallystick.environment import MACHINE
 from tallystick.texts.members_files import read_kept
-from tallystick_admin.commands.addresses import parse_port
+from tallystick_admin.addresses import parse_port
 from tallystick_admin.commands.join_steps import require_place
 from tallystick_admin.commands.move import move
 from tallystick_admin.errors import ClusterError, NodeFailedError

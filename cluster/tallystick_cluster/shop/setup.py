@@ -26,7 +26,7 @@ from tallystick.texts import zone_tables
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick.texts.text_files import write_text
 from tallystick.texts.timestamps import in_zone
-from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.addresses import NodeAddresses
 from tallystick_admin.commands.prepare import create_one_node_ledger
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.dev.directory import DECIMALS, SHOP, DevMarket

@@ -21,8 +21,8 @@ from tallystick import SigningKey
 from tallystick.errors import TallystickError
 from tallystick.profile import load_profile
 from tallystick_admin import bundles, pki
+from tallystick_admin.addresses import NodeAddresses
 from tallystick_admin.commands import move
-from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_cli import app
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.admin import key_backup

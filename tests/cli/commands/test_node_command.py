@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tallystick.errors import InvalidArgument
-from tallystick_admin.commands.addresses import read_places, settings
+from tallystick_admin.addresses import read_places, settings
 from tallystick_node.config import CONFIG_FILE, NodeConfig, PeerAddress
 
 

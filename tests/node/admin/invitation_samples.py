@@ -5,7 +5,7 @@ from dataclasses import replace
 from tests.client.fake_node import make_genesis
 
 from tallystick_admin import pki
-from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.addresses import NodeAddresses
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.signing.keys import SigningKey

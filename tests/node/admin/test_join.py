@@ -21,8 +21,8 @@ from tests.node.admin.invitation_samples import (
 
 from tallystick.errors import ConfigurationError, ConnectionFailed
 from tallystick_admin import agreed_membership, pki
+from tallystick_admin.addresses import NodeAddresses
 from tallystick_admin.agreed_membership import agreed_restorations
-from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.admit import _check, _ensure_certificate
 from tallystick_admin.commands.join import _init_node
 from tallystick_admin.commands.join_steps import make_keys
