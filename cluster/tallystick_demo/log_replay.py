@@ -8,19 +8,41 @@ compared with the replayed state.
 import hashlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 
 from tallystick_core import Applied, Kernel
 
+from tallystick.results import OUTCOME
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_demo.acknowledgements import Acknowledgement
-from tallystick_demo.node_store_checks import all_stores, executed_envelopes
 from tallystick_ledger import limits
+from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import AccountId, HoldId, LedgerId, object_id
 from tallystick_ledger.records import Capture, Kind, Reserve
 from tallystick_ledger.state_rows import AccountRow, KeyRow, Table, split_rows
+from tallystick_node.archive.old_log import attach
+from tallystick_node.config import NodeConfig
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage.store import Store
+
+
+@dataclass(frozen=True, slots=True)
+class Acknowledgement:
+    """The outcome of one envelope, as reported to a client or found in a node's log.
+
+    The timestamp is the first record's. `results` has 16 bytes per record, or none if all are OK.
+    """
+
+    first_sequence: int
+    timestamp_ns: int
+    results: bytes
+
+
+def header_digest(envelope: bytes | memoryview) -> bytes:
+    """Returns the SHA-256 hash of the envelope's header, which identifies it."""
+    return hashlib.sha256(envelope[: limits.ENVELOPE_HEADER_BYTES]).digest()
 
 
 @dataclass(slots=True)
@@ -30,7 +52,7 @@ class NodeReplay:
     Attributes:
         raft_id: The node's Raft id.
         entries: SHA-256 of each log entry's payload, up to the last index common to all nodes.
-        executed: Every execution of each envelope, by the SHA-256 hash of the envelope.
+        executed: Every execution of each envelope, by header digest. A DUPLICATE does not count.
         reserved: The RESERVE that created each hold.
         captured: The total amount captured from each hold.
         accounts: All accounts in the ledger.
@@ -58,7 +80,37 @@ class NodeReplay:
     open_holds: int = 0
 
 
-def replay_nodes(layout: ClusterLayout, sequences: Iterable[int]) -> list[NodeReplay]:
+def open_store(layout: ClusterLayout, raft_id: int) -> Store:
+    """Opens the log store of a stopped node.
+
+    Raises:
+        StartRefusedError: The store fails the node's startup checks.
+    """
+    directory = layout.node_directory(raft_id)
+    config = NodeConfig.load(directory)
+    store = Store.open(directory / DATABASE_DIRECTORY, NodeIdentity.load(directory, config.raft_id))
+    attach(store, config)
+    return store
+
+
+@contextmanager
+def _all_stores(layout: ClusterLayout) -> Iterator[tuple[dict[int, Store], int]]:
+    """Opens every node's store and yields the stores with their last common log index.
+
+    Entries that all nodes have are committed, even if a node stopped before learning so.
+
+    Raises:
+        StartRefusedError: A store fails the node's startup checks.
+    """
+    with ExitStack() as stack:
+        stores = {}
+        for node in layout.nodes:
+            stores[node.raft_id] = store = open_store(layout, node.raft_id)
+            stack.callback(store.close)
+        yield stores, min(store.last_index for store in stores.values())
+
+
+def replay_nodes(layout: ClusterLayout, sequences: Iterable[int] = ()) -> list[NodeReplay]:
     """Replays each stopped node's log, recording state digests at `sequences`.
 
     Raises:
@@ -66,7 +118,7 @@ def replay_nodes(layout: ClusterLayout, sequences: Iterable[int]) -> list[NodeRe
         ValueError: A log entry is not a valid block for its position.
     """
     wanted = frozenset(sequences)
-    with all_stores(layout) as (stores, common):
+    with _all_stores(layout) as (stores, common):
         return [
             _LogReplay(raft_id, layout.genesis, store, common, wanted).run()
             for raft_id, store in stores.items()
@@ -81,6 +133,19 @@ def account_rows(state_rows: bytes) -> Iterator[AccountRow]:
     for table, row in split_rows(state_rows):
         if table == Table.ACCOUNT:
             yield AccountRow.decode(row)
+
+
+def _executed_envelopes(
+    payload: bytes, applied: Applied
+) -> Iterator[tuple[Envelope, Acknowledgement]]:
+    """Yields (envelope, outcome) for each envelope executed in a block, skipping duplicates."""
+    at, results = 0, applied.results
+    for envelope, (code, _, count, sequence, timestamp_ns) in zip(
+        Block.parse(payload).envelopes, OUTCOME.iter_unpack(applied.outcomes), strict=True
+    ):
+        mine, at = results[at : at + count * limits.RESULT_BYTES], at + count * limits.RESULT_BYTES
+        if code == Code.OK:
+            yield envelope, Acknowledgement(sequence, timestamp_ns, mine if any(mine) else b"")
 
 
 class _LogReplay:
@@ -126,8 +191,8 @@ class _LogReplay:
 
     def _read(self, payload: bytes, applied: Applied) -> None:
         """Records the executed envelopes of one block."""
-        for envelope, told in executed_envelopes(payload, applied):
-            self._found.executed[hashlib.sha256(envelope.data).digest()].append(told)
+        for envelope, told in _executed_envelopes(payload, applied):
+            self._found.executed[header_digest(envelope.data)].append(told)
             self._read_records(envelope, told.results)
 
     def _read_records(self, envelope: Envelope, results: bytes) -> None:

@@ -5,13 +5,12 @@ consumer reserves the worst case, and the provider captures the actual usage and
 Requests run concurrently. The SDK batches their envelopes, finds the leader and resends after a
 timeout.
 
-Receipts are stored outside the nodes, keyed by the hash of the exact bytes sent. FUNDS_HELD means
+Receipts are stored outside the nodes, keyed by the hash of each envelope's header. FUNDS_HELD means
 that other requests have reserved the money, so the request is retried after a short delay. Any
 other rejection is final.
 """
 
 import asyncio
-import hashlib
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -20,6 +19,7 @@ from typing import Final
 
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, Stored
 from tallystick_cluster.errors import DemoError
+from tallystick_demo.log_replay import header_digest
 from tallystick_demo.nodes import raise_first_failure
 from tallystick_demo.participants import Population
 from tallystick_demo.request_plan import WORST_CASE_TOKENS, Job, Plan
@@ -41,7 +41,7 @@ class Settlement:
     """The receipts and measurements that the client collected while settling.
 
     Attributes:
-        acknowledged: Receipts by the SHA-256 hash of the envelope, including rejected ones.
+        acknowledged: Receipts by the envelope's header digest, including rejected ones.
         settled: Numbers of the captured requests.
         refusals: Number of rejected RESERVE records, by result code.
         latencies_s: Time from sending each envelope to its receipt, including resends.
@@ -156,7 +156,7 @@ class Settler:
                     raise
         now_s = time.monotonic()
         settlement = self.settlement
-        settlement.acknowledged[hashlib.sha256(stored.envelope).digest()] = receipt
+        settlement.acknowledged[header_digest(stored.envelope)] = receipt
         settlement.latencies_s.append(now_s - started_s)
         settlement.acknowledged_at_s.append(now_s)
         settlement.repeated_answers += receipt.duplicate

@@ -8,7 +8,7 @@ the nodes, and workers deliberately resend some decided envelopes. Meanwhile the
 (nemesis.py) waits for a number of acknowledgements, kills a node at a random moment (the leader
 every second time, finally all nodes at once), sometimes kills it again during recovery, and
 restarts it. At the end all nodes are stopped, and their stores must show
-(tallystick_demo/node_store_checks.py):
+(tallystick_demo/log_replay.py):
 
 1. every acknowledged envelope was executed exactly once in every node's log, with the sequence
    number, timestamp and results that the client received;

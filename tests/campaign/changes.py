@@ -21,6 +21,7 @@ from itertools import product
 from pathlib import Path
 from typing import Final
 
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.nemesis import AWAY_S, READY_TIMEOUT_S, Kills, recovery
 from tests.campaign.run import Findings, judge, settle
@@ -41,7 +42,6 @@ from tallystick_cluster.manage import (
 )
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.errors import NodeError
 
 _log = logging.getLogger(__name__)

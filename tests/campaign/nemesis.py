@@ -8,11 +8,11 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final
 
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.campaign.clients import THINK_S, THINK_WHILE_STARTING_S, Load
 
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node, wait_ready
-from tallystick_demo.acknowledgements import AcknowledgementLog
 
 READY_TIMEOUT_S: Final = 60.0
 # Maximum random delay before a kill, so that it can hit any phase of a write.

@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Final
 from unittest import mock
 
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.operator_actions import ACTIONS, Operator
 from tests.campaign.run import settle
@@ -37,8 +38,7 @@ from tallystick.transport import nodes
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.node_store_checks import compare, read_holdings
+from tallystick_demo.log_replay import replay_nodes
 
 _log = logging.getLogger(__name__)
 
@@ -86,7 +86,7 @@ def run_operations(
     finally:
         if (operator.home / CLUSTER_FILE).exists():
             stop_nodes(operator.layout)
-    faults = compare(read_holdings(operator.layout), witness, digest) + witness.contradictions
+    faults = compare(replay_nodes(operator.layout), witness, digest) + witness.contradictions
     faults += [f"{number} were rejected: {code}" for code, number in witness.refused.items()]
     return Result(dict(done), witness.count, faults)
 

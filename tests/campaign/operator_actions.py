@@ -12,7 +12,7 @@ from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_cli import app
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, wait_ready
-from tallystick_demo.node_store_checks import StoreContents, read_holdings
+from tallystick_demo.log_replay import NodeReplay, replay_nodes
 from tallystick_ledger import rules
 from tallystick_node.admin.key_backup import key_backup_path
 
@@ -148,14 +148,14 @@ class Operator:
 
     # -- checks ------------------------------------------------------------------------------------
 
-    def restore_elsewhere(self) -> StoreContents:
+    def restore_elsewhere(self) -> NodeReplay:
         """Makes a new backup, builds all nodes from it and the saved keys, and replays one."""
         shutil.rmtree(self._scratch, ignore_errors=True)
         backup, layout = self._scratch / "backup", self.layout
         self._make_backup(backup)
         shutil.copy(self.home / "genesis.bin", self._scratch)
         self._restore(backup, [self._scratch / node.name for node in self._nodes()])
-        (holding,) = read_holdings(ClusterLayout(self._scratch, layout.origin, layout.nodes[:1]))
+        (holding,) = replay_nodes(ClusterLayout(self._scratch, layout.origin, layout.nodes[:1]))
         return holding
 
     def _make_backup(self, backup: Path) -> None:

@@ -10,6 +10,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.clients import RawClient, SdkClient, under_load
 from tests.campaign.nemesis import Kills, Nemesis
 
@@ -21,8 +22,7 @@ from tallystick_cluster.manage import (
     stop_nodes,
 )
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.node_store_checks import compare, read_holdings
+from tallystick_demo.log_replay import replay_nodes
 
 SETTLE_TIMEOUT_S: Final = 60.0
 SETTLE_POLL_S: Final = 0.1
@@ -128,7 +128,7 @@ def judge(
     Raises:
         StartRefusedError: A node's directory is damaged.
     """
-    holdings = read_holdings(layout)
+    holdings = replay_nodes(layout)
     faults = compare(holdings, witness, told_digest) + witness.contradictions
     faults += [f"{count} were refused: {code}" for code, count in witness.refused.items()]
     return Findings(witness, kills, len(holdings[0].executed), looked_up, told_digest.hex(), faults)

@@ -6,9 +6,9 @@ from copy import deepcopy
 from dataclasses import replace
 
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 
-from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog, header_digest
-from tallystick_demo.node_store_checks import StoreContents, compare
+from tallystick_demo.log_replay import Acknowledgement, NodeReplay, header_digest
 from tallystick_ledger.codes import Code
 
 A, B, C = (bytes([letter]) * 320 for letter in b"ABC")
@@ -26,10 +26,10 @@ def _witness() -> AcknowledgementLog:
     return witness
 
 
-def _holdings() -> list[StoreContents]:
+def _holdings() -> list[NodeReplay]:
     executed = {header_digest(envelope): [told] for envelope, told in TOLD.items()}
     return [
-        StoreContents(raft_id, [b"x" * 32, b"y" * 32], deepcopy(executed), b"d" * 32)
+        NodeReplay(raft_id, [b"x" * 32, b"y" * 32], deepcopy(executed), state_digest=b"d" * 32)
         for raft_id in (1, 2, 3)
     ]
 
@@ -42,39 +42,39 @@ def test_consistent_nodes_produce_no_faults() -> None:
     assert witness.count == 3
 
 
-def _lose(holding: StoreContents) -> None:
+def _lose(holding: NodeReplay) -> None:
     del holding.executed[header_digest(B)]
 
 
-def _double(holding: StoreContents) -> None:
+def _double(holding: NodeReplay) -> None:
     holding.executed[header_digest(B)] *= 2
 
 
-def _double_untold(holding: StoreContents) -> None:
+def _double_untold(holding: NodeReplay) -> None:
     holding.executed[b"u" * 32] = [Acknowledgement(4, 103, b""), Acknowledgement(5, 104, b"")]
 
 
-def _move(holding: StoreContents) -> None:
+def _move(holding: NodeReplay) -> None:
     holding.executed[header_digest(A)] = [replace(TOLD[A], first_sequence=9)]
 
 
-def _redate(holding: StoreContents) -> None:
+def _redate(holding: NodeReplay) -> None:
     holding.executed[header_digest(A)] = [replace(TOLD[A], timestamp_ns=9)]
 
 
-def _answer_otherwise(holding: StoreContents) -> None:
+def _answer_otherwise(holding: NodeReplay) -> None:
     holding.executed[header_digest(B)] = [replace(TOLD[B], results=b"")]
 
 
-def _forget_an_entry(holding: StoreContents) -> None:
+def _forget_an_entry(holding: NodeReplay) -> None:
     holding.entries.pop()
 
 
-def _change_state(holding: StoreContents) -> None:
+def _change_state(holding: NodeReplay) -> None:
     holding.state_digest = b"e" * 32
 
 
-def _violate(holding: StoreContents) -> None:
+def _violate(holding: NodeReplay) -> None:
     holding.violations = ["debits are not credits"]
 
 
@@ -93,7 +93,7 @@ def _violate(holding: StoreContents) -> None:
         _violate,
     ],
 )
-def test_damage_on_one_node_is_found(damage: Callable[[StoreContents], None], raft_id: int) -> None:
+def test_damage_on_one_node_is_found(damage: Callable[[NodeReplay], None], raft_id: int) -> None:
     holdings = _holdings()
     damage(holdings[raft_id - 1])
     faults = compare(holdings, _witness())

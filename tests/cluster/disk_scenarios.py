@@ -13,11 +13,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import grpc
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.campaign.clients import RawClient, under_load
 from tests.cluster.nodes import Nodes, until
 
 from tallystick_cluster.random_transfers import UNDECIDED, RandomTransfers, setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_node.fatal_errors import ExitCode
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import grpc
 from grpc import aio
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.clients import RawClient, under_load
 from tests.campaign.run import settle
 
@@ -21,8 +22,7 @@ from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nodes, wait_ready
 from tallystick_cluster.random_transfers import RandomTransfers, submitter
-from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.node_store_checks import compare, read_holdings
+from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
@@ -254,7 +254,7 @@ class Nodes:
         """Lets the nodes converge, stops them, and returns the faults found in their stores."""
         digest = self.settled()
         self.stop()
-        found = compare(read_holdings(self.layout), witness, digest) + witness.contradictions
+        found = compare(replay_nodes(self.layout), witness, digest) + witness.contradictions
         return found + [f"refused: {code}" for code in witness.refused]
 
 

@@ -9,9 +9,9 @@ import pytest
 from tests.ledger.receipt_samples import GENESIS, note, receipt
 
 from tallystick import Receipt, Signer
-from tallystick_demo.acknowledgements import Acknowledgement as Stored
 from tallystick_demo.data import ClientWeight, Usage
 from tallystick_demo.log_checks import Evidence, ReportedState, run_checks, usd
+from tallystick_demo.log_replay import Acknowledgement as Stored
 from tallystick_demo.log_replay import NodeReplay
 from tallystick_demo.participants import Party, Population
 from tallystick_demo.request_plan import Offer, Plan, make_plan

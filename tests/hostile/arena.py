@@ -16,12 +16,13 @@ from typing import Final
 import grpc
 import psutil
 from grpc import aio
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes
 
 from tallystick.results import OUTCOME
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import UNDECIDED, Party, RandomTransfers
-from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
+from tallystick_demo.log_replay import Acknowledgement
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, EnvelopeId
 from tallystick_ledger.limits import NONCE_BYTES

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 
 import grpc
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import nodes_in
 from tests.hostile.arena import Arena, same_leader
 
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
 
 
 @pytest.fixture(scope="session")

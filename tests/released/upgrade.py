@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Condition, Thread
 
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.run import settle
 from tests.cluster.nodes import until
 from tests.released import payer
@@ -26,8 +27,7 @@ from tests.released.programs import TODAY, Program
 
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, start_node, stop_nodes, wait_ready
-from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.node_store_checks import compare, read_holdings
+from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger import rules
 
 # Payments per program after each step.
@@ -219,5 +219,5 @@ def play(release: Program, directory: Path) -> list[str]:
                 program.run("verify", each.receipt, "--genesis", cluster / "genesis.bin")
         digest = settle(upgrade.layout)
         stop_nodes(upgrade.layout)
-        holdings = read_holdings(upgrade.layout)
+        holdings = replay_nodes(upgrade.layout)
     return faults + compare(holdings, AcknowledgementLog(), digest)

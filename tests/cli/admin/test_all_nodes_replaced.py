@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.run import settle
 from tests.client.whole_command import tallystick
@@ -17,8 +18,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
-from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
-from tallystick_demo.node_store_checks import compare, read_holdings
+from tallystick_demo.log_replay import Acknowledgement, replay_nodes
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
@@ -96,7 +96,7 @@ def test_ledger_survives_replacement_of_all_original_nodes(
 
     digest = settle(layout)
     stop_nodes(layout)
-    assert compare(read_holdings(layout), witness, digest) + witness.contradictions == []
+    assert compare(replay_nodes(layout), witness, digest) + witness.contradictions == []
     assert not witness.refused
     signed = [part for receipt in receipts for part in ("--signed", receipt)]
     assert "matches the signed checkpoints" in tallystick(

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.changes import run_changes
 from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.run import settle
@@ -22,8 +23,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.node_store_checks import compare, read_holdings
+from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.fatal_errors import ExitCode
@@ -43,7 +43,7 @@ def test_a_node_joins_and_another_leaves_under_load(nodes: Nodes) -> None:
     assert [node.raft_id for node in layout.nodes] == [2, 3, 4]
     digest = settle(layout)
     stop_nodes(layout)
-    assert compare(read_holdings(layout), witness, digest) + witness.contradictions == []
+    assert compare(replay_nodes(layout), witness, digest) + witness.contradictions == []
     assert not witness.refused
     assert "operators have removed node 1" in log_tail(nodes.layout, 1)
 

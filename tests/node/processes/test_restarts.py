@@ -11,13 +11,13 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import CALL_TIMEOUT_S, Nodes, forget
 
 from tallystick import Signer
 from tallystick.errors import ConnectionFailed
 from tallystick_cluster.random_transfers import Party, RandomTransfers, setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.node_store_checks import open_store
+from tallystick_demo.log_replay import open_store
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_node.fatal_errors import ExitCode

@@ -11,7 +11,7 @@ from tests.cli.admin.backup_commands import ProvingPayer, client_of
 from tests.cluster.nodes import Nodes, nodes_in, until
 
 from tallystick import ConnectionFailed
-from tallystick_demo.node_store_checks import open_store
+from tallystick_demo.log_replay import open_store
 from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import DATABASE_DIRECTORY

@@ -6,10 +6,10 @@ import signal
 from pathlib import Path
 
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes, until
 
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.consensus.stale_replica import ORIGINAL_FILE
 from tallystick_node.peers.identity import DATABASE_DIRECTORY

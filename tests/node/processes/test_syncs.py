@@ -9,10 +9,10 @@ import asyncio
 import random
 
 import pytest
+from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes
 
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

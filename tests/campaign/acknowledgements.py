@@ -8,30 +8,11 @@ Not thread-safe: use it from one event loop.
 """
 
 import asyncio
-import hashlib
 import heapq
 from collections import Counter
-from dataclasses import dataclass
 
+from tallystick_demo.log_replay import Acknowledgement, NodeReplay, header_digest
 from tallystick_ledger.codes import Code
-from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES
-
-
-@dataclass(frozen=True, slots=True)
-class Acknowledgement:
-    """The outcome of one envelope, as reported to a client or found in a node's log.
-
-    The timestamp is the first record's. `results` has 16 bytes per record, or none if all are OK.
-    """
-
-    first_sequence: int
-    timestamp_ns: int
-    results: bytes
-
-
-def header_digest(envelope: bytes | memoryview) -> bytes:
-    """Returns the SHA-256 hash of the envelope's header, which identifies it."""
-    return hashlib.sha256(envelope[:ENVELOPE_HEADER_BYTES]).digest()
 
 
 class AcknowledgementLog:
@@ -110,3 +91,34 @@ class AcknowledgementLog:
 
     def _report_conflict(self, digest: bytes, what: str) -> None:
         self.contradictions.append(f"envelope {digest.hex()[:16]}: {what}")
+
+
+def compare(
+    holdings: list[NodeReplay], witness: AcknowledgementLog, told_digest: bytes | None = None
+) -> list[str]:
+    """Returns all inconsistencies among the nodes and the clients' acknowledgements.
+
+    `told_digest` is the final state digest that the running nodes reported, if known.
+    """
+    faults: list[str] = []
+    first = holdings[0]
+    for holding in holdings:
+        name = f"node {holding.raft_id}"
+        for digest, told in witness.told.items():
+            found = holding.executed.get(digest, [])
+            if found != [told]:
+                faults.append(
+                    f"{name}: envelope {digest.hex()[:16]} acknowledged as {told}, stored as "
+                    f"{found}"
+                )
+        faults += [
+            f"{name}: envelope {digest.hex()[:16]} executed {len(times)} times"
+            for digest, times in holding.executed.items()
+            if len(times) != 1
+        ]
+        faults += [f"{name}: {violation}" for violation in holding.violations]
+        if holding.entries != first.entries:
+            faults.append(f"{name}: its log differs from that of node {first.raft_id}")
+        if holding.state_digest != (told_digest or first.state_digest):
+            faults.append(f"{name}: the replay produced a different state digest")
+    return faults
