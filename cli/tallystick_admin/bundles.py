@@ -55,6 +55,7 @@ from tallystick_node.peers.identity import (
     INCARNATION_FILE,
     KEY_FILE,
     LEDGER_SEED_FILE,
+    NODES_FILE,
     create_seeds,
     initialise,
 )
@@ -99,13 +100,15 @@ class KeyRequest:
     proofs: Sequence[ProviderProof] = ()
 
     @classmethod
-    def create(cls, directory: Path, raft_id: int, now_ns: int) -> Self:
+    def create(cls, directory: Path, raft_id: int, now_ns: int, authorities: bytes = b"") -> Self:
         """Generates a node's private keys in `directory`, and returns the request for them.
 
         Raises:
             OSError: The directory has keys already, or cannot be written.
         """
-        credentials = pki.create_certificate_request(raft_id, authorities=b"", now_ns=now_ns)
+        credentials = pki.create_certificate_request(
+            raft_id, authorities=authorities, now_ns=now_ns
+        )
         pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
         return cls(raft_id, credentials.certificate_pem, *create_seeds(directory))
 
@@ -184,7 +187,7 @@ class KeyRequest:
 class Bundle:
     """The files of one node, by their paths in the node's directory.
 
-    `proofs` verify themselves, so the fingerprint leaves them out, as earlier releases expect.
+    `proofs` verify themselves, so the fingerprint leaves them out.
     """
 
     files: Mapping[str, bytes] = field(repr=False)
@@ -269,9 +272,7 @@ class Bundle:
         # The settings get their name last, so an interrupted installation has never started.
         settings = directory / f"{CONFIG_FILE}.{self.fingerprint}"
         if settings.exists():
-            shutil.rmtree(directory / DATABASE_DIRECTORY, ignore_errors=True)
-            for name in (INCARNATION_FILE, GENESIS_FILE):
-                (directory / name).unlink(missing_ok=True)
+            remove_unused_store(directory)
         else:
             self._require_suitable(directory)
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -302,6 +303,13 @@ class Bundle:
                 f"neither the bundle nor {directory} has the keys of node {self.raft_id}: pass "
                 "the directory that `tallystick node request` created"
             )
+
+
+def remove_unused_store(directory: Path) -> None:
+    """Removes what an interrupted installation has written, before any node has used it."""
+    shutil.rmtree(directory / DATABASE_DIRECTORY, ignore_errors=True)
+    for name in (INCARNATION_FILE, GENESIS_FILE, NODES_FILE):
+        (directory / name).unlink(missing_ok=True)
 
 
 def prove_provider(raft_id: int, directory: Path, key_file: Path) -> ProviderProof:

@@ -5,7 +5,7 @@ A cluster directory contains:
     DIR/cluster.json        the origin and the addresses of all nodes
     DIR/genesis.bin         the ledger's genesis
     DIR/ca.pem              the CA that clients and nodes trust; its key is in DIR/authority/
-    DIR/keys/operator.key   the seed of the operator key, 64 hex digits, mode 0600
+    DIR/tallystick.toml     the operator's profile, with its key in DIR/keys/operator.key
     DIR/node-1 … node-N     one directory per node (`node init`)
 
 This module only writes files and starts no processes.
@@ -16,9 +16,10 @@ import os
 import random
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -28,25 +29,24 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import read_toml, write_text
-from tallystick_admin import pki
-from tallystick_admin.addresses import is_loopback, parse_host
+from tallystick_admin.addresses import NodeAddresses, is_loopback, parse_host
+from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, KeyRequest
 from tallystick_admin.errors import ClusterError
-from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_admin.genesis_parameters import DEFAULT_ORIGIN, GenesisParameters
+from tallystick_admin.new_ledger import LedgerPlan, create_ledger
 from tallystick_cluster.errors import ClusterExistsError, NoClusterError
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.ids import LedgerId, PublicKey
+from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     GENESIS_FILE,
-    create_seeds,
     initialise,
 )
 
 CLUSTER_FILE: Final = "cluster.json"
-IDENTITY_DIRECTORY: Final = "identity"
 HOST: Final = "127.0.0.1"
 # Above the ports that services commonly use.
 FIRST_PORT: Final = 10_000
@@ -189,12 +189,11 @@ def create_cluster(
     *,
     node_count: int,
     now_ns: int,
-    entropy: Callable[[int], bytes] = os.urandom,
     origin: str = DEFAULT_ORIGIN,
     checkpoint_every_bytes: int | None = None,
     terms: GenesisParameters | None = None,
 ) -> ClusterLayout:
-    """Creates a local cluster of 1 to 9 nodes, with keys and genesis, without starting it.
+    """Creates a local cluster of 1 to 9 nodes, with its operator's profile, without starting it.
 
     `directory` is created if missing. `now_ns` dates the certificates. `terms` overrides `origin`.
     `checkpoint_every_bytes` is the log size between snapshots. None selects the defaults.
@@ -209,55 +208,36 @@ def create_cluster(
             f"a cluster already exists in {directory}; choose another directory"
         )
     terms = terms or GenesisParameters(origin)
-    _check(terms, entropy)
-    (directory / KEYS_DIRECTORY).mkdir(mode=0o700, parents=True, exist_ok=True)
-    authority = pki.make_ca(now_ns=now_ns)
-    pki.write_ca(directory / AUTHORITY_DIRECTORY, authority)
-    (directory / CA_CERTIFICATE_FILE).write_bytes(authority.certificate_pem)
-    operator = _new_key(directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE, entropy)
-    raft_ids = range(1, node_count + 1)
-    ports = free_addresses(3 * node_count)
-    nodes = tuple(
-        NodeAddress(raft_id, *ports[3 * (raft_id - 1) : 3 * raft_id]) for raft_id in raft_ids
-    )
+    _check(terms)
+    ports = iter(free_addresses(3 * node_count))
+    nodes = tuple(NodeAddress(n + 1, *islice(ports, 3)) for n in range(node_count))
     layout = ClusterLayout(directory, terms.origin, nodes)
-    genesis_nodes = tuple(prepare_node(layout, authority, each, now_ns) for each in raft_ids)
-    genesis = terms.genesis(entropy(32), genesis_nodes, operator.public_key).encode()
-    (directory / GENESIS_FILE).write_bytes(genesis)
+    requests = {
+        x.raft_id: KeyRequest.create(layout.node_directory(x.raft_id), x.raft_id, now_ns)
+        for x in nodes
+    }
+    bundles = create_ledger(directory, ledger_plan(layout, terms, requests), now_ns)
     for node in nodes:
-        node_directory = layout.node_directory(node.raft_id)
+        node_directory, bundle = layout.node_directory(node.raft_id), bundles[node.raft_id]
+        # `bundle.install` would keep the node from voting until it has reached all its peers.
+        bundle.unpack(node_directory, CA_PATH, CERTIFICATE_PATH)
         (node_directory / "node.toml").write_text(node_toml(layout, node, checkpoint_every_bytes))
-        initialise(node_directory, genesis, node.raft_id)
+        initialise(node_directory, layout.genesis, node.raft_id)
     layout.save()
     return layout
 
 
-def _check(terms: GenesisParameters, entropy: Callable[[int], bytes]) -> None:
+def _check(terms: GenesisParameters) -> None:
     """Validates the genesis parameters before any file is written."""
-    maker, node = (SigningKey(entropy(SEED_BYTES)).public_key for _ in range(2))
-    terms.genesis(entropy(32), [GenesisNode(1, bytes(32), node, node)], maker)
+    maker, node = (SigningKey(os.urandom(SEED_BYTES)).public_key for _ in range(2))
+    terms.genesis(os.urandom(32), [GenesisNode(1, bytes(32), node, node)], maker)
 
 
-def _new_key(path: Path, entropy: Callable[[int], bytes]) -> SigningKey:
-    seed = entropy(SEED_BYTES)
-    write_text(path, f"{seed.hex()}\n", mode=0o600, replace=False)
-    return SigningKey(seed)
-
-
-def prepare_node(
-    layout: ClusterLayout, authority: pki.CertificateAuthority, raft_id: int, now_ns: int
-) -> GenesisNode:
-    """Creates a node's keys and certificate, and returns its genesis entry."""
-    directory = layout.node_directory(raft_id)
-    credentials = pki.issue_node_certificate(authority, raft_id, now_ns=now_ns)
-    pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
-    ledger_key, cosigner_key = create_seeds(directory)
-    return GenesisNode(
-        raft_id=raft_id,
-        transport_identity=credentials.transport_identity,
-        ledger_key=PublicKey(ledger_key),
-        cosigner_key=PublicKey(cosigner_key),
-    )
+def ledger_plan(
+    layout: ClusterLayout, terms: GenesisParameters, requests: Mapping[int, KeyRequest]
+) -> LedgerPlan:
+    places = {node.raft_id: NodeAddresses(node.client, node.peer) for node in layout.nodes}
+    return LedgerPlan(places, {n: place.client for n, place in places.items()}, requests, terms)
 
 
 def node_toml(

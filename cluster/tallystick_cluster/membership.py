@@ -23,10 +23,12 @@ from tallystick import Client
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin import pki
-from tallystick_admin.addresses import local_address
+from tallystick_admin.addresses import NodeAddresses, local_address
 from tallystick_admin.agreed_membership import agreed_restorations, newest_status
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.backup.restore.node_directory import is_restored
+from tallystick_admin.bundles import remove_unused_store
+from tallystick_admin.commands.join_steps import node_proposal
 from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
 from tallystick_admin.file_names import find_authority
 from tallystick_admin.node_status import POLL_S
@@ -36,7 +38,6 @@ from tallystick_cluster.layout import (
     NodeAddress,
     free_addresses,
     node_toml,
-    prepare_node,
     write_client_profile,
 )
 from tallystick_cluster.manage import (
@@ -51,23 +52,16 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore_terms import node_lists
-from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
-from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.records import Node, NodeOperation, NodeRole
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import (
-    CERTIFICATE_FILE,
-    COSIGNER_SEED_FILE,
-    DATABASE_DIRECTORY,
-    GENESIS_FILE,
     IDENTITY_DIRECTORY,
     INCARNATION_FILE,
-    LEDGER_SEED_FILE,
-    NODES_FILE,
     RESTORED_FILE,
+    create_seeds,
     initialise,
-    transport_identity,
 )
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
@@ -226,8 +220,13 @@ def _invite_and_start(
     """Invites and starts a prepared node, and waits until it becomes a voter."""
     raft_id = address.raft_id
     if raft_id not in membership.known:
-        details = _invitation_details(larger, address)
-        _order(layout, Node(NodeOperation.INVITE, raft_id, NodeRole.VOTER, details))
+        directory, place = (
+            larger.node_directory(raft_id),
+            NodeAddresses(address.client, address.peer),
+        )
+        _order(
+            layout, node_proposal(layout.ledger_id, raft_id, directory, place, NodeOperation.INVITE)
+        )
         _wait(layout, f"node {raft_id} is invited", lambda membership: raft_id in membership.known)
     _initialise(larger, raft_id)
     _save(layout, larger)
@@ -273,7 +272,10 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
         shutil.rmtree(directory / IDENTITY_DIRECTORY)  # the ledger does not know these keys yet
     address = NodeAddress(raft_id, *free_addresses(3))
     larger = replace(layout, nodes=(*others, address))
-    prepare_node(layout, pki.read_ca(find_authority(layout.directory)), raft_id, time.time_ns())
+    authority = pki.read_ca(find_authority(layout.directory))
+    credentials = pki.issue_node_certificate(authority, raft_id, now_ns=time.time_ns())
+    pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
+    create_seeds(directory)
     write_text(directory / CONFIG_FILE, node_toml(larger, address) + _archive_section(layout))
     return larger, address
 
@@ -287,32 +289,12 @@ def _archive_section(layout: ClusterLayout) -> str:
     return ""
 
 
-def _invitation_details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:
-    """Returns the details for inviting a node: its public keys, its addresses, and proof that it
-    holds the private keys.
-    """
-    keys = layout.node_directory(address.raft_id) / IDENTITY_DIRECTORY
-    return NodeDetails.prove(
-        layout.ledger_id,
-        address.raft_id,
-        transport_identity((keys / CERTIFICATE_FILE).read_bytes()),
-        (
-            SigningKey((keys / LEDGER_SEED_FILE).read_bytes()),
-            SigningKey((keys / COSIGNER_SEED_FILE).read_bytes()),
-        ),
-        f"{address.peer} {address.client}",
-    )
-
-
 def _initialise(layout: ClusterLayout, raft_id: int) -> None:
     """Initialises a new node's database and key backup, unless already done."""
     directory = layout.node_directory(raft_id)
     if (directory / INCARNATION_FILE).exists():
         return
-    for name in (GENESIS_FILE, NODES_FILE):
-        (directory / name).unlink(missing_ok=True)
-    if (directory / DATABASE_DIRECTORY).exists():
-        shutil.rmtree(directory / DATABASE_DIRECTORY)  # partly initialised; no node has used it
+    remove_unused_store(directory)
     with _client(layout) as client:
         if restorations := agreed_restorations(client, _membership(layout, _newest_status(layout))):
             replace_file(directory / RESTORED_FILE, restorations)

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_admin import pki
 from tallystick_admin.addresses import (
     NodeAddresses,
     read_place,
@@ -17,11 +16,13 @@ from tallystick_admin.agreed_membership import (
     agreed_membership,
     require_proof,
 )
+from tallystick_admin.bundles import CERTIFICATE_PATH, KeyRequest
 from tallystick_admin.founder_profile import ProfileFiles, try_write_profile
 from tallystick_cli.support.operators.provider_proofs import parse_proofs
 from tallystick_cli.support.session import Session
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.join import (
@@ -30,11 +31,9 @@ from tallystick_node.admin.join import (
 )
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.peers.identity import (
-    CERTIFICATE_FILE,
     COSIGNER_SEED_FILE,
     IDENTITY_DIRECTORY,
     LEDGER_SEED_FILE,
-    create_seeds,
     initialise,
     transport_identity,
 )
@@ -47,11 +46,7 @@ def make_keys(
 
     The keys go to `identity/` in `directory`. `operation` is INVITE for a new node, or else CHANGE.
     """
-    credentials = pki.create_certificate_request(
-        file.raft_id, authorities=file.authorities, now_ns=time.time_ns()
-    )
-    pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
-    create_seeds(directory)
+    KeyRequest.create(directory, file.raft_id, time.time_ns(), file.authorities)
     return with_proposal(file, directory, place, operation)
 
 
@@ -59,21 +54,35 @@ def with_proposal(
     file: JoinFile, directory: Path, place: NodeAddresses, operation: NodeOperation
 ) -> JoinFile:
     """Returns the join file with a membership record for `place` and the keys in `directory`."""
-    keys = directory / IDENTITY_DIRECTORY
-    certificate = (keys / CERTIFICATE_FILE).read_bytes()
+    order = node_proposal(file.genesis.ledger_id, file.raft_id, directory, place, operation)
+    return replace(
+        file,
+        order=order.encode(os.urandom(order.nonce_bytes)),
+        certificate=(directory / CERTIFICATE_PATH).read_bytes(),
+    )
+
+
+def node_proposal(
+    ledger_id: LedgerId,
+    raft_id: int,
+    directory: Path,
+    place: NodeAddresses,
+    operation: NodeOperation,
+) -> Node:
+    """Returns the membership record of the node whose keys are in `directory`."""
     ledger_key, cosigner_key = (
-        SigningKey((keys / name).read_bytes()) for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE)
+        SigningKey((directory / IDENTITY_DIRECTORY / name).read_bytes())
+        for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE)
     )
     details = NodeDetails.prove(
-        file.genesis.ledger_id,
-        file.raft_id,
-        transport_identity(certificate),
+        ledger_id,
+        raft_id,
+        transport_identity((directory / CERTIFICATE_PATH).read_bytes()),
         (ledger_key, cosigner_key),
         f"{place.peer} {place.client}",
     )
     role = NodeRole.VOTER if operation is NodeOperation.INVITE else None
-    order = Node(operation, file.raft_id, role, details)
-    return replace(file, order=order.encode(os.urandom(order.nonce_bytes)), certificate=certificate)
+    return Node(operation, raft_id, role, details)
 
 
 def initialise_joining(file: JoinFile, directory: Path) -> None:

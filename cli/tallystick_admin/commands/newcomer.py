@@ -6,7 +6,6 @@ stays in the node's directory until the installation is complete, so a node is i
 and only with the proposals that its owner made.
 """
 
-import shutil
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +14,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import read_key_file, write_key_file
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.addresses import NodeAddresses
-from tallystick_admin.bundles import prove_provider
+from tallystick_admin.bundles import prove_provider, remove_unused_store
 from tallystick_admin.commands.join_steps import initialise_joining, make_keys
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.genesis import Genesis
@@ -29,11 +28,8 @@ from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
-    DATABASE_DIRECTORY,
-    GENESIS_FILE,
     IDENTITY_DIRECTORY,
     INCARNATION_FILE,
-    NODES_FILE,
 )
 
 
@@ -117,7 +113,5 @@ def install_approved(approved: JoinFile, directory: Path) -> None:
     if (directory / CONFIG_FILE).exists():  # written last, so only now can the node have started
         write_text(directory / JOINING_FILE, approved.text)
         return
-    shutil.rmtree(directory / DATABASE_DIRECTORY, ignore_errors=True)
-    for name in (INCARNATION_FILE, GENESIS_FILE, NODES_FILE):
-        (directory / name).unlink(missing_ok=True)
+    remove_unused_store(directory)
     initialise_joining(approved, directory)

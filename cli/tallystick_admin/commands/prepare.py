@@ -11,21 +11,19 @@ The files are built in a temporary folder and moved into place at the end, so a 
 nothing behind.
 """
 
-import os
 import re
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
 from tallystick.errors import InvalidArgument
-from tallystick.keys.keyfile import existing_or_new
-from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, write_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.addresses import (
@@ -36,27 +34,22 @@ from tallystick_admin.addresses import (
     parse_host,
     parse_port,
     read_place,
-    settings,
 )
-from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest, prove_provider
+from tallystick_admin.bundles import Bundle, KeyRequest
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.genesis import ORIGIN, operator_data, operator_facts, operator_key
 from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption, RulesOption
-from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
 from tallystick_admin.genesis_parameters import (
     DEFAULT_HOLD_RETENTION_S,
     DEFAULT_REFERENCE_DAYS,
     GenesisParameters,
 )
-from tallystick_cli.support.operators.provider_proofs import save_proofs
-from tallystick_cli.support.operators.providers import provider_name
+from tallystick_admin.new_ledger import LedgerPlan, create_ledger
 from tallystick_cli.support.options import JsonOption
 from tallystick_cli.support.output import Report, Table
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.rules import DEFAULT
-from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES, WHAT_TO_SAVE
-from tallystick_node.config import CONFIG_FILE
+from tallystick_node.admin.key_backup import WHAT_TO_SAVE
 from tallystick_node.directory_sync import is_unused, replace_file
 from tallystick_node.peers.identity import GENESIS_FILE
 from tallystick_proto.durable_files import sync_directory
@@ -111,34 +104,6 @@ _Operators = Annotated[
 ]
 
 
-@dataclass(frozen=True, slots=True)
-class _ValidatedOptions:
-    """The validated options. `public` has each node's address for clients."""
-
-    places: Mapping[int, NodeAddresses]
-    public: Mapping[int, str]
-    requests: Mapping[int, KeyRequest]
-    metrics_host: str
-    terms: GenesisParameters
-
-    @property
-    def requested_operators(self) -> dict[PublicKey, int]:
-        """The operator keys that the requests name, each with the ID of its founder's node."""
-        requests = sorted(self.requests.items())
-        return {each.operator_key: raft_id for raft_id, each in requests if each.operator_key}
-
-    @property
-    def own_node(self) -> int | None:
-        """The node of the founder who prepares the ledger, if all others have sent requests."""
-        own = self.places.keys() - self.requests.keys()
-        return min(own) if self.requests and len(own) == 1 else None
-
-    @property
-    def needs_operator_key(self) -> bool:
-        """False if every founder has its own, because the preparing founder would then have two."""
-        return len(self.requested_operators) < len(self.places)
-
-
 @app.command()
 def prepare(
     directory: Annotated[
@@ -174,14 +139,14 @@ def prepare(
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
         hold_retention_s=hold_retention_s or DEFAULT_HOLD_RETENTION_S,
     )
-    plan = _ValidatedOptions(
+    plan = LedgerPlan(
         places,
         _public_addresses(public or (), places),
         _read_requests(requests or (), len(places)),
+        terms,
         _parse_node_address(
             "--metrics-host", metrics_host, f"{metrics_host}:1:1"
         ).client.rpartition(":")[0],
-        terms,
     )
     _check_addresses(plan)
     if quorum is None and plan.requested_operators:
@@ -261,7 +226,7 @@ def _normalize_address(address: str) -> tuple[str, int]:
     return parse_host(address), parse_port(address)
 
 
-def _check_addresses(plan: _ValidatedOptions) -> None:
+def _check_addresses(plan: LedgerPlan) -> None:
     """Rejects an address that is used twice, and a name that would identify another node."""
     used = Counter(
         _normalize_address(each)
@@ -275,7 +240,7 @@ def _check_addresses(plan: _ValidatedOptions) -> None:
             advice="Give nodes that share a host different ports: HOST:CLIENT_PORT:PEER_PORT.",
         )
     for raft_id in plan.places:
-        for name in _certificate_names(plan, raft_id):
+        for name in plan.certificate_names(raft_id):
             if pki.names_other_node(name, raft_id):
                 raise InvalidArgument(
                     f"Node {raft_id} cannot have the host name {name}, which identifies another "
@@ -284,25 +249,9 @@ def _check_addresses(plan: _ValidatedOptions) -> None:
                 )
 
 
-def _certificate_names(plan: _ValidatedOptions, raft_id: int) -> list[str]:
-    return [
-        *pki.DEFAULT_NAMES,
-        parse_host(plan.places[raft_id].client),
-        parse_host(plan.public[raft_id]),
-    ]
-
-
-def create_one_node_ledger(
-    directory: Path, place: NodeAddresses, terms: GenesisParameters
-) -> Bundle:
-    """Writes the operator's files of a ledger with one node, and returns that node's bundle."""
-    plan = _ValidatedOptions({1: place}, {1: place.client}, {}, METRICS_HOST, terms)
-    return _create_ledger(directory, plan)[1]
-
-
-def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
+def _write(directory: Path, plan: LedgerPlan) -> dict[int, Bundle]:
     """Writes all files and returns the bundles. Raises `LedgerError` for an invalid genesis."""
-    bundles = _create_ledger(directory, plan)
+    bundles = create_ledger(directory, plan, time.time_ns())
     for raft_id, bundle in bundles.items():
         replace_file(_bundle_path(directory, raft_id), bundle.encode(), is_private=True)
     client = directory / CLIENT_DIRECTORY
@@ -314,58 +263,11 @@ def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
     return bundles
 
 
-def _create_ledger(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
-    """Writes the operator's key and profile, the CA and the key backups. Returns the bundles."""
-    now_ns = time.time_ns()
-    backups = {each: directory / KEEP_DIRECTORY / pki.node_name(each) for each in plan.places}
-    requests = {
-        each: plan.requests.get(each) or KeyRequest.create(backups[each], each, now_ns)
-        for each in plan.places
-    }
-    key_file = f"{KEYS_DIRECTORY}/{OPERATOR_KEY_FILE}" if plan.needs_operator_key else None
-    own = existing_or_new(directory / key_file, "operator").key.public_key if key_file else None
-    requested = (each for each in plan.requested_operators if each not in plan.terms.operators)
-    terms = replace(plan.terms, operators=(*plan.terms.operators, *requested))
-    nodes = [each.genesis_node for each in requests.values()]
-    genesis = terms.genesis(os.urandom(32), nodes, own).encode()
-    proofs = [proof for each in requests.values() for proof in each.proofs]
-    ca = pki.make_ca(now_ns=now_ns)
-    if key_file and (own_node := plan.own_node):
-        proofs.append(prove_provider(own_node, backups[own_node], directory / key_file))
-        ca = pki.make_ca(now_ns=now_ns, cluster_name=provider_name(own_node))
-    pki.write_ca(directory / AUTHORITY_DIRECTORY, ca)
-    bundles = {}
-    for raft_id, request in requests.items():
-        files = {
-            CONFIG_FILE: settings(raft_id, plan.places, plan.metrics_host).encode(),
-            GENESIS_FILE: genesis,
-            CA_PATH: ca.certificate_pem,
-            CERTIFICATE_PATH: pki.grant_certificate(
-                ca,
-                raft_id,
-                request.certificate,
-                now_ns=now_ns,
-                names=_certificate_names(plan, raft_id),
-            ),
-        }
-        if raft_id not in plan.requests:
-            Bundle(files).unpack(backups[raft_id], *files)
-            paths = {name: backups[raft_id] / name for name in KEPT_FILES}
-            files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
-        bundles[raft_id] = Bundle(files, proofs)
-    replace_file(directory / GENESIS_FILE, genesis)
-    replace_file(directory / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
-    inside = tuple(place.client for place in plan.places.values())
-    write_profile(directory / FILE_NAME, endpoints=inside, key=key_file)
-    save_proofs(directory, proofs)
-    return bundles
-
-
 def _bundle_path(directory: Path, raft_id: int) -> Path:
     return directory / f"{pki.node_name(raft_id)}.zip"
 
 
-def _port_list(plan: _ValidatedOptions) -> str:
+def _port_list(plan: LedgerPlan) -> str:
     """Returns a tab-separated table of all TCP ports and who needs to reach them."""
     lines = ["node\thost\tTCP port\tpurpose\topen it to"]
     for raft_id, ports in node_ports(plan.places).items():
@@ -380,9 +282,7 @@ def _port_list(plan: _ValidatedOptions) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _build_report(
-    directory: Path, plan: _ValidatedOptions, bundles: Mapping[int, Bundle]
-) -> Report:
+def _build_report(directory: Path, plan: LedgerPlan, bundles: Mapping[int, Bundle]) -> Report:
     genesis = bundles[1].genesis
     ports, ledger_id = node_ports(plan.places), genesis.ledger_id.hex()
     notes = {key: f"request of node {each}" for key, each in plan.requested_operators.items()}

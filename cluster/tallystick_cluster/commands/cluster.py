@@ -15,7 +15,7 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
-from tallystick.profile import FILE_NAME, PATH_VARIABLE, find_profile, write_profile
+from tallystick.profile import PATH_VARIABLE, find_profile
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption, RulesOption
 from tallystick_admin.genesis_parameters import (
@@ -167,12 +167,9 @@ def make_cluster(directory: Path, nodes: int, terms: GenesisParameters) -> Clust
     """
     try:
         with command_errors(directory):
-            layout = create_cluster(directory, node_count=nodes, now_ns=time.time_ns(), terms=terms)
-            endpoints = tuple(layout.endpoints)
-            write_profile(directory / FILE_NAME, endpoints=endpoints, key="keys/operator.key")
+            return create_cluster(directory, node_count=nodes, now_ns=time.time_ns(), terms=terms)
     except LedgerError as error:
         raise InvalidArgument(f"Invalid genesis: {error}.") from error
-    return layout
 
 
 @app.command()

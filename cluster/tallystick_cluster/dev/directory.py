@@ -29,7 +29,7 @@ from tallystick import (
 from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.marketplace import JOURNAL_SUFFIX, MARKET, PLAN_FILE, TREASURY, Journal, Plan
-from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.address_book import load_book
 from tallystick.texts.text_files import locked, read_json, write_text
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
@@ -180,9 +180,7 @@ def _layout(place: DevMarket) -> ClusterLayout:
             "beside it from a backup, or start a new ledger with another --dir.",
         )
     place.save_state(api_key="")
-    layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
-    write_profile(directory / FILE_NAME, endpoints=tuple(layout.endpoints), key="keys/operator.key")
-    return layout
+    return create_cluster(directory, node_count=1, now_ns=time.time_ns())
 
 
 @contextmanager

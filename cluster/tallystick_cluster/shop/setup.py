@@ -26,11 +26,16 @@ from tallystick.texts import zone_tables
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick.texts.text_files import write_text
 from tallystick.texts.timestamps import in_zone
-from tallystick_admin.addresses import NodeAddresses
-from tallystick_admin.commands.prepare import create_one_node_ledger
+from tallystick_admin import new_ledger
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.dev.directory import DECIMALS, SHOP, DevMarket
-from tallystick_cluster.layout import ClusterLayout, NodeAddress, free_addresses, node_toml
+from tallystick_cluster.layout import (
+    ClusterLayout,
+    NodeAddress,
+    free_addresses,
+    ledger_plan,
+    node_toml,
+)
 from tallystick_cluster.shop.directory import CUSTODY_SEED, Shop
 from tallystick_gateway import Route, Settings
 from tallystick_gateway.customers import custody
@@ -63,8 +68,8 @@ def create_ledger(shop: Shop) -> None:
     terms, node = GenesisParameters(), NodeAddress(1, *free_addresses(3))
     layout = ClusterLayout(shop.directory, terms.origin, (node,))
     directory = layout.node_directory(node.raft_id)
-    bundle = create_one_node_ledger(shop.directory, NodeAddresses(node.client, node.peer), terms)
-    bundle.install(directory)
+    plan = ledger_plan(layout, terms, requests={})
+    new_ledger.create_ledger(shop.directory, plan, time.time_ns())[node.raft_id].install(directory)
     write_text(directory / CONFIG_FILE, node_toml(layout, node))
     back_up_keys(directory)
     shop.gather_offline_folders()
