@@ -36,7 +36,6 @@ PUBLIC: Final = _modules("""
     tallystick.statements: bills commission grant_report reports statement usage
     tallystick.statements.cache: projection_sync sqlite_projection
     tallystick.statements.exports: csv_files export_rows finops_focus_export invoice parquet_files
-        table
     tallystick.texts: address_book amounts hexadecimal id_resolution members_files name_validation
         proof_files time_zones timestamps zone_tables
     tallystick_ledger: cited_payments code_messages codes errors genesis ids limits netting pricing

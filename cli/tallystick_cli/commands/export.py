@@ -14,16 +14,9 @@ from tallystick.reading.posting import Posting
 from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, provider_names
 from tallystick.statements.cache.sqlite_projection import Projection
 from tallystick.statements.exports import finops_focus_export
-from tallystick.statements.exports.csv_files import write_rows
-from tallystick.statements.exports.table import (
-    Exported,
-    Names,
-    Reader,
-    write_csv,
-    write_parquet,
-    write_usage_csv,
-    write_usage_parquet,
-)
+from tallystick.statements.exports.csv_files import Reader, write_csv, write_rows, write_usage_csv
+from tallystick.statements.exports.export_rows import Exported, Names
+from tallystick.statements.exports.parquet_files import write_parquet, write_usage_parquet
 from tallystick.statements.internal import (
     CachedBills,
     FinishedDays,

@@ -17,7 +17,7 @@
 | corrections.py | scenario: a refund, a half-accepted dispute and a rejected dispute |
 | netting.py | scenario: providers net their mutual debts, and one member defaults |
 | statements.py | the auditor builds statements from every account's history |
-| audit.py, balance_checks.py | recomputes every charge and checks that the totals add up |
+| audit.py | recomputes every charge |
 | report_statistics.py, report.py | the results, as JSON and as text |
 | run.py, app.py | the run from start to finish, and the command |
 

@@ -8,12 +8,14 @@ all statements → run the checks. The nodes are always stopped, even after an e
 import asyncio
 import os
 import time
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
+from tallystick.reading.posting import Posting
 from tallystick_cli.support.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
@@ -24,7 +26,6 @@ from tallystick_demo.data import load_weights
 from tallystick_demo.data.request_traces import Trace, load_arrivals
 from tallystick_demo.economy.agents import Agents
 from tallystick_demo.economy.audit import check_prices
-from tallystick_demo.economy.balance_checks import check_books
 from tallystick_demo.economy.corrections import Corrections
 from tallystick_demo.economy.hold_payments import HoldPayments
 from tallystick_demo.economy.metered_payments import MeteredPayments
@@ -55,7 +56,7 @@ from tallystick_demo.nodes import (
 )
 from tallystick_demo.participants import MONEY_EXPONENT, MONEY_SYMBOL
 from tallystick_demo.request_plan import NANO_PER_USD
-from tallystick_ledger.ids import NS_PER_S
+from tallystick_ledger.ids import NS_PER_S, AccountId
 
 NODES: Final = 3
 
@@ -242,3 +243,60 @@ def write_names(layout: ClusterLayout, cast: Participants) -> None:
         book.principals[party.name] = party.owner.principal
         book.accounts[party.name] = AccountEntry(party.money, MONEY_SYMBOL)
     book.save()
+
+
+def check_books(stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
+    """Checks the statements, the balances, leftover holds and each unit's total."""
+    names = closing.names
+    yield check(
+        "statements",
+        f"{len(closing.statements):,} statements: opening + {closing.movements:,} movements = "
+        "closing, in each breakdown",
+        (names[key] for key, each in closing.statements.items() if not each.adds_up),
+        count=closing.movements,
+    )
+    yield check(
+        "balances",
+        f"the ledger balances of all {len(names):,} accounts match their statements",
+        [
+            *(names[each] for each in closing.differing),
+            *(
+                [f"the ledger has {closing.account_count} accounts"]
+                if closing.account_count != len(names)
+                else []
+            ),
+        ],
+        count=len(names),
+    )
+    pending = [
+        names[key]
+        for key, each in closing.statements.items()
+        if each.closing.debits_pending or each.closing.credits_pending
+    ]
+    yield check("holds_over", "no funds remain on hold", pending)
+    yield from _check_units(stage, closing)
+
+
+def _check_units(stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
+    by_unit: dict[bytes, dict[AccountId, int]] = defaultdict(dict)
+    for account, each in closing.statements.items():
+        by_unit[each.unit][account] = each.closing.balance
+    for unit, symbol in stage.units.items():
+        balances = by_unit.get(unit, {})
+        issuance = balances.get(AccountId(unit), 0)
+        held = sum(balances.values()) - issuance
+        issued = _total_issued(closing.postings.get(AccountId(unit), ()))
+        problems = []
+        if held + issuance or held != issued:
+            problems.append(f"accounts hold {held:,}, but {issued:,} was issued")
+        yield check(
+            f"sum_{symbol}",
+            f"{symbol}: {len(balances):,} accounts sum to zero; the balances of {held:,} equal "
+            "the amount issued",
+            problems,
+            count=len(balances),
+        )
+
+
+def _total_issued(postings: tuple[Posting, ...]) -> int:
+    return sum(-posting.posted_change for posting in postings)

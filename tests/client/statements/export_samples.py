@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements.exports import finops_focus_export
-from tallystick.statements.exports.table import Exported
+from tallystick.statements.exports.export_rows import Exported
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import AccountId, PrincipalId, SequenceNumber, TimestampNs
 

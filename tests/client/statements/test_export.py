@@ -24,7 +24,7 @@ from tests.client.statements.projections import END_NS, project
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.statements.exports import finops_focus_export, table
-from tallystick.statements.exports.table import Exported
+from tallystick.statements.exports.export_rows import Exported
 from tallystick_ledger.ids import TimestampNs
 
 pytestmark = pytest.mark.thorough

@@ -14,7 +14,7 @@ from tests.client.statements.projections import project
 from tallystick.errors import InvalidArgument
 from tallystick.reading.price_comparison import RegisteredName
 from tallystick.statements.cache.sqlite_projection import Projection
-from tallystick.statements.exports.table import Reader
+from tallystick.statements.exports.csv_files import Reader
 from tallystick.texts.timestamps import LAST_NS
 from tallystick_cli.commands.export import Format, _ExportJob, _ProviderNames
 from tallystick_cli.support.address_book import AddressBook

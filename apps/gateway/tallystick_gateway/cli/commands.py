@@ -2,9 +2,10 @@
 
 import logging
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
+from typer.core import TyperGroup
 
 from tallystick import Client, InvalidArgument, Scope, new_key_file, write_key_file
 from tallystick.environment import MACHINE
@@ -18,7 +19,6 @@ from tallystick_cli.support.output import Report
 from tallystick_cli.support.posted_records import try_read
 from tallystick_gateway import setup
 from tallystick_gateway.cli import audit, database, hub, joining, keys, providers, shared, teams
-from tallystick_gateway.cli.help_panels import PanelGroup
 from tallystick_gateway.cli.netting import joining_steps
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
@@ -27,6 +27,38 @@ from tallystick_gateway.monitoring.problem_list import list_problems
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
 from tallystick_gateway.store import name_owner
+
+if TYPE_CHECKING:
+    from typer._click.core import Context
+
+PANELS: Final = {
+    "Set up and run": ("init", "run", "status", "names", "uncharged"),
+    "Customers": ("add-customer", "customers", "customer", "invite", "custody"),
+    "API keys": ("new-key", "keys", "restrict", "limit", "discount", "rotate", "revoke", "attach"),
+    "A hub's providers": (
+        "add-provider",
+        "providers",
+        "accept-provider",
+        "pause-provider",
+        "remove-provider",
+    ),
+    "As a provider or customer": ("join", "renew", "leave", "authorize", "takeover-code"),
+    "Admin API": ("new-token", "tokens", "revoke-token"),
+    "Audit log": ("audit-log", "export-audit-log", "verify-audit-log"),
+    "Database": ("backup", "restore", "repeat-revocations", "upgrade-database", "rotate-secret"),
+}
+
+
+class PanelGroup(TyperGroup):
+    """A command group whose help has the panels and the order of `PANELS`."""
+
+    def get_help(self, ctx: "Context") -> str:
+        for title, names in PANELS.items():
+            for name in names:
+                self.commands[name] = self.commands.pop(name)  # moves it to the end
+                vars(self.commands[name])["rich_help_panel"] = title
+        return super().get_help(ctx)
+
 
 app = typer.Typer(
     cls=PanelGroup,

@@ -5,13 +5,14 @@ Each of the three steps verifies the backup first, so different people can run t
 """
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
 from tallystick.errors import InvalidArgument, TallystickError
+from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import find_profile, members_path
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup.archive.check import audit_backup
@@ -51,7 +52,6 @@ from tallystick_admin.backup.restore.plan import (
     without_abandoned,
 )
 from tallystick_admin.backup.restore.running_nodes import RunningNodes, find_running_nodes
-from tallystick_admin.backup.restore.signer import read_operator_key
 from tallystick_admin.backup.salvage.survey import Scope, Start, Survey, survey
 from tallystick_admin.backup.signed_files import read_signed, signed_roots
 from tallystick_cli.support.output import CommandFailed
@@ -60,7 +60,9 @@ from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import Restoration, check_all_signatures
 from tallystick_ledger.governance.restore_terms import LaterEnd
+from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, key_backup_path
 from tallystick_node.consensus.stale_replica import LogEnd
 from tallystick_node.errors import ArchiveUnavailableError
@@ -444,3 +446,20 @@ def _with_losses(facts: Facts, lost: Sequence[SignedTreeHead]) -> Facts:
     proved_end = LaterEnd(size, max(at_least, *(each.sequence for each in lost)))
     not_before_s = max(each.at_s for each in lost) + 1
     return replace(facts, proved_end=proved_end, not_before_ns=not_before_s * 10**9)
+
+
+def read_operator_key(found: Backup, operators: Collection[PublicKey], path: Path) -> SigningKey:
+    """Returns the key with which an operator decides.
+
+    Raises:
+        InvalidArgument: The key is not an operator's.
+    """
+    operator = read_key_file(path).key
+    if operator.public_key not in operators:
+        raise InvalidArgument(
+            f"{path} is not an operator key of this ledger at the end of the backup, or it was "
+            "revoked.",
+            advice=f"`tallystick restore {found.storage}` lists the keys that can sign. If this "
+            "key is newer than the backup, get a newer backup from another provider.",
+        )
+    return operator
