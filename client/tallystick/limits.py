@@ -197,10 +197,6 @@ CURSOR_UPDATE_S: Final = 4.0
 # Followers without a stream poll: each after this pause, and all together at about this rate.
 POLL_PAUSE_S: Final = 0.1
 POLLS_PER_S: Final = 200
-# Once a page from older nodes has this many records, the other accounts are read in small pages.
-MAX_MERGED_RECORDS: Final = 10_000
-# How long a client assumes that the nodes still lack the Changes service.
-LEGACY_RECHECK_S: Final = 60.0
 # Requests for the start of a watch, and the largest uncertainty about a node's clock that is
 # accepted. It exceeds the longest supported round trip.
 POSITION_ATTEMPTS: Final = 8

@@ -6,17 +6,21 @@ channels, claims or disputes to their accounts, and lists an expiry with the who
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_ledger.governance import restore
 from tallystick_ledger.ids import PrincipalId, object_id
 from tallystick_ledger.limits import EFFECT_BYTES, ID_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind, Release, decode
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Authenticator, Caller
+from tallystick_node.clients.history_service import parse_query
 from tallystick_node.limits import DEFAULT_PAGE_RECORDS
+from tallystick_node.reading.history_pages import HistoryQuery, Page
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse, KeyedRecord
@@ -27,7 +31,6 @@ if TYPE_CHECKING:
 
 # As in ListRecordsResponse.records. The result and the record's head follow the signer.
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
-# The position is where a node has it, because the SDK reads and builds tokens.
 _TOKEN: Final = struct.Struct("<xQ16x")
 _HOLD: Final = Release.LAYOUT.slice_of("hold")
 _CODE: Final = slice(80, 82)
@@ -39,19 +42,19 @@ def _sequence(row: bytes) -> int:
     return _ROW.unpack(row)[0]
 
 
-def _matches(row: bytes, wanted: pb.HistoryFilter) -> bool:
+def _matches(row: bytes, query: HistoryQuery) -> bool:
     code, timestamp_ns = int.from_bytes(row[_CODE], "little"), _ROW.unpack(row)[1]
     return (
-        (not wanted.kinds or int.from_bytes(row[_KIND], "little") in wanted.kinds)
-        and wanted.outcome != (wanted.EXECUTED if code else wanted.REFUSED)
-        and wanted.code in {0, code}
-        and wanted.since_ns <= timestamp_ns
-        and (not wanted.until_ns or timestamp_ns < wanted.until_ns)
+        (not query.kinds or int.from_bytes(row[_KIND], "little") in query.kinds)
+        and (query.refused if code else query.executed)
+        and query.code in {0, code}
+        and query.since_ns <= timestamp_ns
+        and (not query.until_ns or timestamp_ns < query.until_ns)
     )
 
 
 class FakeHistory:
-    """ListRecords for one ledger."""
+    """ListRecords for one ledger, and the part of `HistoryReads` that the Changes service uses."""
 
     def __init__(self, ledger: "FakeLedger") -> None:
         self._ledger = ledger
@@ -59,7 +62,6 @@ class FakeHistory:
     def handlers(
         self, authenticator: Authenticator
     ) -> "dict[str, grpc.RpcMethodHandler[Any, Any]]":
-        """Returns the handlers that the SDK needs to read the history of an older node."""
         path = f"/{wire.SERVICE}/"
         return {
             "ListRecords": authenticator.unary(
@@ -76,13 +78,10 @@ class FakeHistory:
         caller: Caller,
         context: Any,
     ) -> pb.ListRecordsResponse:
-        del context
+        query = await parse_query(request, context)
         if not self._may_read(caller, request.account):
             return pb.ListRecordsResponse()
-        found = [x for x in self._history(request.account) if _matches(x[0], request.filter)]
-        if request.filter.counterparty:
-            shared = {_sequence(row) for row, _, _ in self._history(request.filter.counterparty)}
-            found = [each for each in found if _sequence(each[0]) in shared]
+        found = self._matching(query)
         if not request.oldest_first:
             found.reverse()
         if request.page_token:
@@ -99,8 +98,34 @@ class FakeHistory:
         )
 
     async def checkpoint(self, *_: object) -> pb.GetCheckpointResponse:
-        """Says that the ledger was never restored."""
-        return pb.GetCheckpointResponse()
+        """Reports only the restore decisions."""
+        decisions = restore.encode_all(self._ledger.decisions)
+        return pb.GetCheckpointResponse(restorations=decisions.encode())
+
+    async def merged_page(
+        self, queries: Sequence[HistoryQuery], low: int, high: int, limit: int, _party: bytes
+    ) -> Page:
+        found = [
+            (_sequence(row), row, effects, conts if query.with_conts else b"", query.account)
+            for query in (queries if low < high else ())
+            for row, effects, conts in self._matching(query)
+            if low <= _sequence(row) < high
+        ]
+        found.sort(key=itemgetter(0))
+        end = found[limit - 1][0] + 1 if len(found) > limit else high
+        rows = [each for each in found if each[0] < end]
+        records, effects, conts, accounts = (b"".join(x[at] for x in rows) for at in range(1, 5))
+        return Page(records, effects, conts, end if len(rows) < len(found) else None, accounts)
+
+    async def sequence_at(self, time_ns: int, end: int, _party: bytes) -> int:
+        return next((x.first_sequence for x in self._ledger.log if x.timestamp_ns >= time_ns), end)
+
+    def _matching(self, query: HistoryQuery) -> list[tuple[bytes, bytes, bytes]]:
+        found = [each for each in self._history(query.account) if _matches(each[0], query)]
+        if not query.counterparty:
+            return found
+        shared = {_sequence(row) for row, _, _ in self._history(query.counterparty)}
+        return [each for each in found if _sequence(each[0]) in shared]
 
     def _may_read(self, caller: Caller, account: bytes) -> bool:
         return access.ReaderView(self._ledger.rows, caller.reader()).has_account(account)

@@ -18,6 +18,7 @@ from typing import Any, Self, TypeAlias
 import grpc
 import grpc.aio
 from google.protobuf.message import Message
+from tests.client.fake_changes import FakeChanges
 from tests.client.fake_history import FakeHistory
 from tests.client.fake_market import FakeMarket
 from tests.client.fake_netting import netting_of
@@ -165,6 +166,12 @@ class FakeLedger:
         self.clock = clock
         self.log: list[Committed] = []
         self.by_id: dict[tuple[bytes, bytes], Committed] = {}
+        self.decisions = ()  # the signed notes of its restores
+        self.watchers: list[Callable[[], object]] = []
+
+    def wake_watchers(self) -> None:
+        for wake in self.watchers:
+            wake()
 
     def commit(self, envelopes: list[bytes]) -> list[Committed]:
         """Commits envelopes as one block."""
@@ -184,6 +191,7 @@ class FakeLedger:
             principal = each.outcome.principal
             if principal is not None and each.outcome.original_first_sequence == 0:
                 self.by_id[principal, Envelope.parse(envelope).header.envelope_id] = entry
+        self.wake_watchers()
         return committed
 
     def admit(self, envelope: bytes) -> Code | Committed:
@@ -299,6 +307,14 @@ def _split(message: bytes) -> tuple[list[bytes], bool]:
     return envelopes, False
 
 
+class _Services(grpc.GenericRpcHandler):
+    def __init__(self, *services: grpc.GenericRpcHandler) -> None:
+        self._services = services
+
+    def service(self, details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[Any, Any] | None":
+        return next(filter(None, (each.service(details) for each in self._services)), None)
+
+
 @dataclass
 class FakeNode:
     """One server. It consumes `manners` from the left, then behaves normally."""
@@ -357,6 +373,10 @@ class FakeNode:
             await self.arrived.wait()
 
     def _handler(self) -> grpc.GenericRpcHandler:
+        changes = FakeChanges(self.cluster.ledger, self._authenticator(), self._before_read)
+        return _Services(self._ledger_service(), changes)
+
+    def _ledger_service(self) -> grpc.GenericRpcHandler:
         return grpc.method_handlers_generic_handler(
             wire.SERVICE,
             {

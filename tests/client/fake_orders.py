@@ -19,10 +19,23 @@ Answer = TypeVar("Answer")
 
 
 class FakeReads:
-    """The part of `Reads` that the row service uses. The state is always current."""
+    """The part of `Reads` that the real services use. The state is always current."""
 
     def __init__(self, ledger: "FakeLedger") -> None:
         self._ledger = ledger
+
+    @property
+    def next_sequence(self) -> int:
+        return self._ledger.state.next_sequence_number
+
+    def next_sequence_before(self, age_s: float) -> int:
+        """Counts a block as applied at its timestamp."""
+        at_ns = self._ledger.clock() - int(age_s * 1e9)
+        later = (each.first_sequence for each in self._ledger.log if each.timestamp_ns >= at_ns)
+        return next(later, self.next_sequence)
+
+    async def run(self, _party: bytes, read: Callable[[], Answer]) -> Answer:
+        return read()
 
     async def wait_for_state(self, **_: object) -> None:
         """Returns immediately."""

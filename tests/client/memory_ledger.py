@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 from tests.client.fake_node import OPERATOR, START_NS, FakeLedger, FakeNode, make_genesis
-from tests.client.sim_cluster import _Call, _Details, rpc_error
+from tests.client.sim_cluster import StreamedRead, _Call, _Details, rpc_error
 from tests.ledger.receipt_samples import path
 
 from tallystick import KeyFile, SigningKey, write_key_file
@@ -82,6 +82,7 @@ def memory_ledgers(*directories, **terms):
         patch.setattr(nodes, "dial", lambda *_: channel)
         patch.setattr(nodes.Node, "_send", lambda x, sent, _: ledgers[x.address].submit(sent))
         patch.setattr(nodes.Node, "call", lambda x, *read, **_: ledgers[x.address].read(*read[:3]))
+        patch.setattr(nodes.Node, "follow", lambda x, *read: ledgers[x.address].follow(*read))
         yield list(ledgers.values())
 
 
@@ -92,7 +93,7 @@ class MemoryLedger:
 
     def __init__(self, directory, address, terms):
         self.genesis = replace(make_genesis(1), origin=f"test.example/{directory.name}", **terms)
-        self.clock, self._restorations = MACHINE.now_ns, []
+        self.clock = MACHINE.now_ns
         self._replay([])
         (directory / "keys").mkdir(parents=True)
         (directory / "genesis.bin").write_bytes(self.genesis.encode())
@@ -111,11 +112,17 @@ class MemoryLedger:
         """Backs up the ledger before the block, and restores that backup after it."""
         kept, last_sequence = list(self.ledger.log), self.ledger.state.next_sequence_number - 1
         yield
+        stopped = self.ledger
         self._replay(kept)
-        before = restore.hash_of(self._restorations[-1]) if self._restorations else b""
+        before = restore.hash_of(stopped.decisions[-1]) if stopped.decisions else b""
         tree = checkpoints.origin_of(self.genesis), len(kept), bytes(32)
         decision = restore.Restoration(*tree, last_sequence, self.clock(), before)
-        self._restorations.append(restore.sign(decision.encode(), self.genesis, OPERATOR))
+        stopped.decisions += (restore.sign(decision.encode(), self.genesis, OPERATOR),)
+        self.ledger.decisions = stopped.decisions
+        stopped.wake_watchers()
+
+    def follow(self, *read):
+        return StreamedRead(self._handler, *read)
 
     async def submit(self, message):
         await asyncio.sleep(0)
@@ -130,9 +137,6 @@ class MemoryLedger:
         if method is nodes.GET_RECEIPT:
             receipt = self.receipt(ledger_pb2.GetReceiptRequest.FromString(request).sequence)
             return ledger_pb2.GetReceiptResponse(receipt=receipt.encode().encode())
-        if method is nodes.GET_CHECKPOINT:
-            decisions = restore.encode_all(self._restorations)
-            return ledger_pb2.GetCheckpointResponse(restorations=decisions.encode())
         if handler := self._handler.service(_Details(method.path)):
             return await handler.unary_unary(request, _Call(token))
         raise rpc_error(grpc.StatusCode.UNIMPLEMENTED, "")

@@ -8,7 +8,7 @@ import asyncio
 
 import grpc.aio
 import pytest
-from tests.client.sim_cluster import SimNode, _Call, _Details, rpc_error
+from tests.client.sim_cluster import SimNode, StreamedRead, _Call, _Details, rpc_error
 from tests.stalls import LoopClock
 
 from tallystick.transport.node_pool import NodePool
@@ -87,6 +87,9 @@ class _Server(SimNode):
                 return await self._handle(method.path, request, token)
         except TimeoutError:
             raise rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "too slow") from None
+
+    def follow(self, *read):
+        return StreamedRead(self._handlers, *read)
 
     async def _handle(self, path, request, token):
         handler = self._handlers.service(_Details(path))

@@ -378,6 +378,21 @@ class _Call:
         raise rpc_error(code, details)
 
 
+class StreamedRead:
+    """A server-streaming call that runs its handler without a connection."""
+
+    def __init__(self, services: Any, method: Any, request: bytes, token: bytes | None) -> None:
+        self._responses = services.service(_Details(method.path)).unary_stream(
+            request, _Call(token)
+        )
+
+    def __aiter__(self) -> Any:
+        return self._responses
+
+    def cancel(self) -> None:
+        """Does nothing: the event loop closes an abandoned generator."""
+
+
 class _Shim:
     """The part of a cluster that `FakeNode` uses for reads."""
 

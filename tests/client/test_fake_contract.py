@@ -1,6 +1,7 @@
 """The fake cluster admits envelopes and responds to reads as a real node with the same log does."""
 
 import time
+from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from itertools import product
@@ -112,7 +113,21 @@ class Scenario:
             first = await page(None)
             return first.records, (await page(first.cursor)).records
 
+        async def changes(accounts, signer):
+            pages = client.history.changes(accounts, follow=False, signer=signer)
+            try:
+                return [(page.changes, page.cursor) async for page in pages]
+            except ts.LookupFailed as error:
+                return error.code
+
+        async def watched(account):
+            start = {"from_sequence": self.paid.sequence, "signer": self.auditor}
+            async with aclosing(client.history.watch(account, **start)) as watch:
+                return [await anext(watch) for _ in range(3)]
+
         calls = [
+            *(partial(changes, x) for x in (self.accounts[:1], self.accounts)),
+            partial(client.history.cursor),
             *(partial(history, x, wanted=y) for x, y in product(self.accounts[:2], filters)),
             partial(history, self.accounts[1], oldest_first=True, with_conts=True),
             partial(newest, self.accounts[0]),
@@ -132,7 +147,10 @@ class Scenario:
         return {
             f"read {number} by {name}": await call(signer=reader)
             for (number, call), (name, reader) in product(enumerate(calls), readers.items())
-        } | {"a cursor": await resumed(self.accounts[0])}
+        } | {
+            "a cursor": await resumed(self.accounts[0]),
+            "a watch": await watched(self.accounts[1]),
+        }
 
     def messages(self):
         """Returns messages to submit, each with the code of its first envelope."""

@@ -26,11 +26,6 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(autouse=True)
-def _restorable(monkeypatch):
-    fake_restores.report_restores(monkeypatch)
-
-
 async def run_old(*arguments: object) -> None:
     environment = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.6.0"])}
     await asyncio.to_thread(subprocess.check_call, [sys.executable, *arguments], env=environment)

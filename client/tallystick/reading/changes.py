@@ -5,20 +5,13 @@ repeat. Every response is checked against the cursor's restore epoch before it i
 """
 
 import asyncio
-import math
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager
-
-import grpc
-import grpc.aio
-from google.protobuf.message import Message
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
 
 from tallystick import limits
 from tallystick.errors import ArchiveUnavailable, ConnectionFailed, ProtocolError
-from tallystick.reading import legacy_changes
 from tallystick.reading.change_pages import ChangeQuery, EntryPage
 from tallystick.reading.cursors import Cursor, RestoreHistory
-from tallystick.reading.legacy_changes import Ask
 from tallystick.reading.read_requests import Reader
 from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.reading.shared_streams import SharedStream, Subscription
@@ -27,10 +20,8 @@ from tallystick.transport.nodes import (
     GET_CHECKPOINT,
     GET_POSITION,
     LIST_CHANGES,
-    ReadMethod,
-    Response,
 )
-from tallystick_ledger.ids import AccountId, LedgerId
+from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
@@ -54,7 +45,6 @@ class ChangeReader:
         self._last_failure: ConnectionFailed | None = None  # unless a later read succeeded
         self._streams: list[SharedStream] = []
         self._paused_reads = 0
-        self._legacy_until_s = -math.inf
         self._is_closed = False
 
     def close(self) -> None:
@@ -66,32 +56,17 @@ class ChangeReader:
     async def restores(self, deadline_s: float) -> RestoreHistory:
         """Returns one node's restore decisions. Needs no key."""
         request = ledger_pb2.GetCheckpointRequest()
-        response = await self._asker(None, deadline_s)(GET_CHECKPOINT, request)
+        response = await self._open_reader().call(GET_CHECKPOINT, request, None, deadline_s)
         return await self._restores_of(response.restorations)
 
     async def end(self, key: SigningKey, deadline_s: float) -> Cursor:
         """Returns the cursor after the ledger's last record."""
-        ask = self._asker(key, deadline_s)
-        if not self._is_legacy:
-            with self._detecting_legacy():
-                response = await ask(GET_POSITION, changes_pb2.GetPositionRequest())
-                return await self._cursor_of(response)
-        restores = await self.restores(deadline_s)  # first, so that a later restore is noticed
-        return restores.start.moved_to(await legacy_changes.read_end(ask))
+        request = changes_pb2.GetPositionRequest()
+        response = await self._open_reader().call(GET_POSITION, request, key, deadline_s)
+        return await self._cursor_of(response)
 
-    async def end_at(
-        self, local_ns: int, account: AccountId, key: SigningKey, deadline_s: float
-    ) -> Cursor:
-        """Returns where an account's history ended at a past time of this machine's clock."""
-        if not self._is_legacy:
-            with self._detecting_legacy():
-                return await self._position_at(local_ns, key, deadline_s)
-        restores, ask = await self.restores(deadline_s), self._asker(key, deadline_s)
-        first = await legacy_changes.read_position(ask, account, local_ns, self._now_ns)
-        return restores.start.moved_to(first)
-
-    async def _position_at(self, local_ns: int, key: SigningKey, deadline_s: float) -> Cursor:
-        """Converts a time to a node's clock, and returns the node's position at that time.
+    async def end_at(self, local_ns: int, key: SigningKey, deadline_s: float) -> Cursor:
+        """Returns where the log ended at a past time of this machine's clock.
 
         As in NTP, each response bounds the offset between the clocks. A position counts only if its
         own response confirms the offset. The first request may include a handshake, so it only
@@ -121,7 +96,10 @@ class ChangeReader:
             LedgerRestored: A restore has discarded records before the cursor.
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        page = await self._read_page(query, cursor, deadline_s)
+        request = query.request(cursor)
+        response = await self._open_reader().call(LIST_CHANGES, request, query.key, deadline_s)
+        restores = await self._restores_of(response.restorations)
+        page = query.decode(response, self._in_epoch(cursor, restores))
         if page.cursor.next_sequence < cursor.next_sequence:
             raise ProtocolError(
                 f"The ledger ends at record {page.cursor.next_sequence - 1:,}, before the cursor "
@@ -129,20 +107,6 @@ class ChangeReader:
                 advice="Check the cursor, and check the nodes with `tallystick audit`.",
             )
         return page
-
-    async def _read_page(self, query: ChangeQuery, cursor: Cursor, deadline_s: float) -> EntryPage:
-        ask = self._asker(query.key, deadline_s)
-        if not self._is_legacy:
-            with self._detecting_legacy():
-                response = await ask(LIST_CHANGES, query.request(cursor))
-                restores = await self._restores_of(response.restorations)
-                return query.decode(response, self._in_epoch(cursor, restores))
-        while True:  # a page counts only if the epoch was the same before and after it
-            page = await legacy_changes.read_page(ask, query, cursor)
-            before, cursor = cursor, self._in_epoch(cursor, await self.restores(deadline_s))
-            if cursor.epoch == before.epoch:
-                end = cursor.moved_to(page.cursor.next_sequence)
-                return EntryPage(page.entries, end, page.has_more, page.unreadable)
 
     async def follow(
         self, query: ChangeQuery, cursor: Cursor, deadline_s: float, *, forever: bool = True
@@ -156,7 +120,7 @@ class ChangeReader:
             if page.has_more and (end is None or cursor.next_sequence < end.next_sequence):
                 yield page
                 if is_stalled:
-                    await self._pause(1)
+                    await self._pause()
                 continue
             # Subscribe before yielding, or a slow consumer would join with an outdated cursor.
             if forever and (subscription := self._subscribe(query, cursor)):
@@ -169,7 +133,7 @@ class ChangeReader:
                 yield page
             if not forever:
                 return
-            await self._pause(len(query.accounts) if self._is_legacy else 1)
+            await self._pause()
 
     @asynccontextmanager
     async def read_slot(self, deadline_s: float) -> AsyncIterator[None]:
@@ -189,8 +153,6 @@ class ChangeReader:
 
     def _subscribe(self, query: ChangeQuery, cursor: Cursor) -> Subscription | None:
         """Returns None if the follower must poll."""
-        if self._is_legacy:
-            return None
         self._streams = [each for each in self._streams if each.is_open]
         stream = next((each for each in self._streams if each.accepts(query, cursor)), None)
         if stream is None and len(self._streams) < limits.MAX_SHARED_STREAMS:
@@ -198,14 +160,14 @@ class ChangeReader:
             self._streams.append(stream)
         return None if stream is None else stream.subscribe(query, cursor)
 
-    async def _pause(self, read_count: int) -> None:
-        """Waits before a follower's next reads, longer if many followers are waiting."""
+    async def _pause(self) -> None:
+        """Waits before a follower's next read, longer if many followers are waiting."""
         self._open_reader()
-        self._paused_reads += read_count
+        self._paused_reads += 1
         try:
             await asyncio.sleep(max(limits.POLL_PAUSE_S, self._paused_reads / limits.POLLS_PER_S))
         finally:
-            self._paused_reads -= read_count
+            self._paused_reads -= 1
 
     def _in_epoch(self, cursor: Cursor, restores: RestoreHistory) -> Cursor:
         """Returns the same position in a node's restore epoch, if the position has survived."""
@@ -231,25 +193,3 @@ class ChangeReader:
         if self._is_closed:
             raise ConnectionFailed("The client was closed.", advice="Create a new client.")
         return self._reader()
-
-    def _asker(self, key: SigningKey | None, deadline_s: float) -> Ask:
-        async def ask(method: ReadMethod[Response], request: Message) -> Response:
-            return await self._open_reader().call(method, request, key, deadline_s)
-
-        return ask
-
-    @property
-    def _is_legacy(self) -> bool:
-        return asyncio.get_running_loop().time() < self._legacy_until_s
-
-    @contextmanager
-    def _detecting_legacy(self) -> Iterator[None]:
-        """Suppresses the error of a node without the Changes service, and remembers it."""
-        try:
-            yield
-        except ProtocolError as error:
-            cause = error.__cause__
-            code = cause.code() if isinstance(cause, grpc.aio.AioRpcError) else None
-            if code is not grpc.StatusCode.UNIMPLEMENTED:
-                raise
-            self._legacy_until_s = asyncio.get_running_loop().time() + limits.LEGACY_RECHECK_S

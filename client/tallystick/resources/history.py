@@ -272,7 +272,7 @@ class History(Resource):
                 end = await changes.end(query.key, deadline_s)
                 cursor = end.moved_to(min(from_sequence, end.next_sequence))
             else:
-                cursor = await changes.end_at(called_ns, query.accounts[0], query.key, deadline_s)
+                cursor = await changes.end_at(called_ns, query.key, deadline_s)
         async with aclosing(changes.follow(query, cursor, deadline_s)) as pages:
             async for page in pages:
                 if records := [each for _, each in page.entries if each.sequence >= from_sequence]:

@@ -1,8 +1,7 @@
-"""The change stream and watches on a whole node, with and without its Changes service."""
+"""The change stream and watches on a whole node."""
 
 import asyncio
 import copy
-import math
 from contextlib import aclosing
 
 import pytest
@@ -29,12 +28,10 @@ async def world(tmp_path_factory):
         yield grown
 
 
-@pytest_asyncio.fixture(loop_scope="module", params=["current", "legacy"])
-async def client(world, request):
+@pytest_asyncio.fixture(loop_scope="module")
+async def client(world):
     place = world.layout.endpoints, world.client.ledger_id
     async with AsyncClient(*place, tls=world.layout.ca_pem, signer=world.market.alice) as client:
-        if request.param == "legacy":
-            client._connection.changes._legacy_until_s = math.inf
         yield client
 
 

@@ -4,30 +4,18 @@ import copy
 from contextlib import closing
 from pathlib import Path
 
-from tests.client.fake_history import FakeHistory
 from tests.client.fake_node import OPERATOR, FakeCluster
 
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_ledger.governance import restore
 from tallystick_ledger.proofs.checkpoints import origin_of
-from tallystick_proto.v1 import ledger_pb2
 
 _BACKED_UP = ("state", "postings", "log", "by_id")
 
 
-def report_restores(monkeypatch) -> None:
-    """Makes the fake nodes that start from now on report the decisions of `restore_ledger`."""
-
-    async def checkpoint(history: FakeHistory, *_) -> ledger_pb2.GetCheckpointResponse:
-        notes = getattr(history._ledger, "decisions", ())
-        return ledger_pb2.GetCheckpointResponse(restorations=restore.encode_all(notes).encode())
-
-    monkeypatch.setattr(FakeHistory, "checkpoint", checkpoint)
-
-
 def back_up_ledger(cluster: FakeCluster) -> dict:
-    return _copy(vars(cluster.ledger) | {"decisions": getattr(cluster.ledger, "decisions", ())})
+    return _copy(vars(cluster.ledger))
 
 
 def restore_ledger(cluster: FakeCluster, backup: dict) -> None:
@@ -43,6 +31,7 @@ def restore_ledger(cluster: FakeCluster, backup: dict) -> None:
         restore.hash_of(earlier[-1]) if earlier else b"",
     )
     ledger.decisions = (*earlier, restore.sign(decision.encode(), cluster.genesis, OPERATOR))
+    ledger.wake_watchers()
 
 
 def restore_database(directory: Path, backup: Path) -> None:

@@ -7,7 +7,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 import pytest_asyncio
-from tests.apps.gateway.model_based import fake_restores
 from tests.apps.gateway.model_based.mishaps import UNMANAGED, MishapModel
 
 from tallystick import AsyncClient, PublicKey, Scope
@@ -24,7 +23,6 @@ REPLACEMENT = ("revoke", "own.bot"), ("add_again", "own.bot")
 
 @pytest.fixture
 def _restorable(monkeypatch):
-    fake_restores.report_restores(monkeypatch)
     monkeypatch.setattr(limits, "CUSTOMER_LEASE_POLL_S", 0.01)
 
 
