@@ -458,7 +458,6 @@ class Node:
                 *common,
                 history=self.history_reads,
                 proofs=self.proofs,
-                steps=self.membership_proofs,
                 restorations=restorations,
             ),
             MembershipProofService(*common, steps=self.membership_proofs),

@@ -21,6 +21,7 @@ from google.protobuf.message import Message
 from tests.client.fake_changes import FakeChanges
 from tests.client.fake_history import FakeHistory
 from tests.client.fake_market import FakeMarket
+from tests.client.fake_monitoring import monitoring_service
 from tests.client.fake_netting import netting_of
 from tests.client.fake_orders import FakeReads, name_lost, orders_of, powers_of, upgrade_in
 from tests.spec_rows import SpecRows
@@ -374,7 +375,8 @@ class FakeNode:
 
     def _handler(self) -> grpc.GenericRpcHandler:
         changes = FakeChanges(self.cluster.ledger, self._authenticator(), self._before_read)
-        return _Services(self._ledger_service(), changes)
+        monitoring = monitoring_service(self.cluster.ledger, self._authenticator())
+        return _Services(self._ledger_service(), changes, monitoring)
 
     def _ledger_service(self) -> grpc.GenericRpcHandler:
         return grpc.method_handlers_generic_handler(
@@ -581,7 +583,7 @@ class FakeNode:
             state_digest=digest(state) if request.with_state_digest else b"",
             ledger_id=state.ledger_id,
             account_count=len(state.accounts),
-            version="0.2.0",
+            version="0.12.0",
             rules_version=state.rules.version,
             newest_rules_version=max(self.newest_rules, state.rules.version),
             reference_window_ns=state.reference_retention().window_ns,

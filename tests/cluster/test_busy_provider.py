@@ -7,7 +7,6 @@ import asyncio
 import math
 from collections import Counter
 from dataclasses import replace
-from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -124,13 +123,3 @@ def test_only_a_given_cap_lowers_the_quota_of_idempotency_keys(small_ledger):
         ):
             client.rules.remember_references(days, cap=cap)
             assert client.principals.quotas().idempotency_keys.limit == in_force
-
-
-@pytest.mark.extended
-def test_nodes_that_report_no_quotas_keep_the_cap_of_their_retention(small_ledger, monkeypatch):
-    unknown_rpc = AsyncMock(side_effect=ts.ProtocolError("GetQuotas is not implemented"))
-    monkeypatch.setattr("tallystick.resources._key_retention.read_quotas", unknown_rpc)
-    with ts.Client.from_profile(small_ledger) as client:
-        for days in (200, 30):
-            client.rules.remember_references(days)
-        assert client.principals.quotas().idempotency_keys.limit == 200_000_000

@@ -1,13 +1,16 @@
 """Every cache that a release stored gives the same figures as one that is built from its ledger."""
 
+import os
+import sqlite3
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from datetime import UTC
 from pathlib import Path
-from subprocess import Popen
+from subprocess import Popen, check_call
 
 import pytest
+from tests.released.programs import RELEASES, python_sources
 from tests.stored.unpacking import move_to_free_ports, unpack
 
 from tallystick import Client
@@ -42,6 +45,11 @@ ARCHIVES = {
     "0.9.0-bills": ("tallystick-cluster", "tallystick-cluster/keys/bob.key", 1),
     "0.10.0-short-log": ("tallystick-cluster", "tallystick-cluster/keys/auditor.key", 3),
 }
+UPGRADE = """
+import sys
+from tallystick.statements.cache.sqlite_projection import Projection
+Projection(sys.argv[1], bytes.fromhex(sys.argv[2])).close()
+"""
 
 
 def open_cache(path, ledger_id, retention):
@@ -84,3 +92,18 @@ def test_a_stored_cache_equals_a_rebuilt_one(tmp_path, monkeypatch, archive):
             found = contents(stored, retention)
             assert found == contents(rebuilt, retention), path.name
             assert found[0].charged > 0, path.name
+
+
+def test_a_cache_that_an_earlier_release_has_upgraded_loses_its_trigger(tmp_path):
+    """Releases 0.10.0 to 0.12.0 added a trigger that calls a function of their own."""
+    unpack("0.3.0-shop", tmp_path)
+    (path,) = tmp_path.rglob("tallystick-statements.sqlite")
+    booking = "UPDATE account SET resume_ns = resume_ns"
+    with closing(sqlite3.connect(path, isolation_level=None)) as db:
+        ((ledger_id,),) = db.execute("SELECT ledger FROM meta")
+        environment = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.12.0"])}
+        check_call([sys.executable, "-c", UPGRADE, path, ledger_id.hex()], env=environment)
+        with pytest.raises(sqlite3.OperationalError, match="no such function"):
+            db.execute(booking)
+        Projection(path, ledger_id).close()
+        assert db.execute(booking).rowcount > 0

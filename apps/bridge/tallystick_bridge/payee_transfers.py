@@ -11,7 +11,7 @@ account count, and only once two nodes confirm them.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass, field
 
 from tallystick import (
@@ -21,7 +21,6 @@ from tallystick import (
     HistoryFilter,
     HoldId,
     Kind,
-    ProtocolError,
     Transfer,
     reference_of,
 )
@@ -103,15 +102,14 @@ async def find_payments(route: Route, holds: Sequence[HoldId]) -> dict[HoldId, C
     for a mark.
     """
     there, found = route.target.ledger, {}
-    with suppress(ProtocolError):  # nodes of release 0.5.0 cannot find keys
-        keys = [reference_of(hold) for hold in holds]
-        uses = await there.client.payments.find_many(keys, signer=there.spender)
-        for hold, use in zip(holds, uses, strict=True):
-            record = use.record
-            is_own = referenced_hold(route, record) == hold
-            if is_own and isinstance(record, Transfer) and record.credit_account != route.spare:
-                paid = use.sequence, record.credit_account, record.amount
-                found[hold] = ConfirmedTransfer(*paid, is_mark=False)
+    keys = [reference_of(hold) for hold in holds]
+    uses = await there.client.payments.find_many(keys, signer=there.spender)
+    for hold, use in zip(holds, uses, strict=True):
+        record = use.record
+        is_own = referenced_hold(route, record) == hold
+        if is_own and isinstance(record, Transfer) and record.credit_account != route.spare:
+            paid = use.sequence, record.credit_account, record.amount
+            found[hold] = ConfirmedTransfer(*paid, is_mark=False)
     return found
 
 

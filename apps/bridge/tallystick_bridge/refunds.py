@@ -28,7 +28,6 @@ from tallystick import (
     HoldRow,
     Kind,
     Outcome,
-    ProtocolError,
     Refund,
     SequenceNumber,
 )
@@ -222,10 +221,7 @@ class Refunds:
 
     async def _is_key_of_another_payment(self, refund: Refund) -> bool:
         """Whether a restore of the payee's ledger has reused the sequence number in the key."""
-        try:
-            earlier = (await self._here.client.payments.find(refund.reference, Kind.REFUND)).record
-        except ProtocolError:  # nodes of release 0.5.0 cannot find keys
-            return False
+        earlier = (await self._here.client.payments.find(refund.reference, Kind.REFUND)).record
         return isinstance(earlier, Refund) and earlier.cited != refund.cited
 
     def _extract_refund(self, entry: HistoryRecord) -> ReceivedRefund | None:

@@ -265,9 +265,7 @@ class Route:
             if each.subject in whose and each.unit == target.unit
         ]
         obstacle = describe_blocked(self.source, source) or describe_blocked(self.target, target)
-        # older nodes do not report it
-        window_ns = status.reference_window_ns or there.genesis.reference_window_ns
-        is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
+        is_safe = status.reference_window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
         if not is_safe:
             obstacle = f"{there.name} keeps idempotency keys for less than an hour"
         return RouteBalances(

@@ -145,7 +145,7 @@ def _merged_notes(
     notes = {stored.note.text: stored} if stored else {}
 
     def ask(endpoint: str, number: int) -> tuple[bytes, int]:
-        with suppress(TallystickError):  # the node is down, or of an earlier release
+        with suppress(TallystickError):  # the node is down
             return client.proofs.epoch_signature(number, endpoint=endpoint)
         return b"", 0
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import Client, UnitTotals
-from tallystick.errors import AccessDenied, ProtocolError
+from tallystick.errors import AccessDenied
 from tallystick.texts.amounts import format_amount
 from tallystick_cli.support.formatting import join_names
 from tallystick_cli.support.operators.providers import Providers
@@ -24,7 +24,7 @@ class ListedUnit:
     Attributes:
         row: Its symbol and issuer.
         control: Its ceiling, and whether its issuer is replaceable.
-        totals: None if the nodes' release is older than 0.8.0.
+        totals: None without an OPERATE or AUDIT key.
         issued: The money that was issued and not burned, or None if that cannot be read.
         credit_used: The sum of all negative balances, or None without an AUDIT key.
     """
@@ -91,7 +91,7 @@ def read_units(client: Client, rows: Sequence[UnitRow]) -> list[ListedUnit]:
         return []
     try:
         all_totals, controls = client.units.totals(ids), client.units.controls(ids)
-    except (AccessDenied, ProtocolError):  # a node of a release without ceilings
+    except AccessDenied:
         all_totals, controls = [None] * len(ids), [*map(UnitControlRow, ids)]
     try:
         accounts = client.accounts.get_many([*map(issuance_account, ids)])

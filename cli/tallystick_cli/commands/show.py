@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
+from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.envelope_lookup import ANYBODY, EnvelopeInfo, Presence
 from tallystick.texts.hexadecimal import digits_of, id_advice
@@ -141,16 +141,8 @@ def _find(
     if whose is not None:
         info = opened.client.get_envelope(by, principal=whose)
         return info, _not_found_message(info, f" of {opened.book.principal_name(whose)}")
-    try:
-        info = opened.client.get_envelope(by, principal=ANYBODY)
-        return info, _not_found_message(info)
-    except (AccessDenied, ProtocolError):  # older nodes search only this key's envelopes
-        info = opened.client.get_envelope(by)
-    if info.presence is Presence.NEVER:
-        return EnvelopeInfo(Presence.NOT_YOURS), (
-            f"No envelope of yours has this id; another principal's may. {_WHO_CAN}"
-        )
-    return info, _not_found_message(info, " of yours")
+    info = opened.client.get_envelope(by, principal=ANYBODY)
+    return info, _not_found_message(info)
 
 
 def _not_found_message(info: EnvelopeInfo, whose: str = "") -> str:

@@ -35,10 +35,7 @@ def refetch_hold(opened: Session, hold: HoldId) -> HoldRow | None:
 
 
 def read_destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.Destination]:
-    """Returns the destination of each given hold that funds a cross-ledger payment.
-
-    Nodes that run an older release report no destinations.
-    """
+    """Returns the destination of each given hold that funds a cross-ledger payment."""
     flat = [row.hold for row in rows if row.mode is records.ReserveMode.FLAT]
     found = try_read(lambda: opened.client.rows.get(DestinationRow, flat), ())
     return {row.hold: row.destination for row in found if row is not None}

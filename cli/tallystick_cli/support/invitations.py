@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, Self
 
 import typer
-from pydantic import AfterValidator, Field, SerializerFunctionWrapHandler, model_serializer
+from pydantic import AfterValidator, Field
 
 from tallystick.client import Client
 from tallystick.environment import MACHINE
@@ -78,11 +78,6 @@ class HubTerms(Section):
     unit: _Id
     commission: str = Field(max_length=20)
     team: TeamKeys | None = None
-
-    @model_serializer(mode="wrap")
-    def _omit_missing_team(self, serialize: SerializerFunctionWrapHandler) -> dict[str, object]:
-        """Earlier releases refuse a field that they do not know."""
-        return {name: value for name, value in serialize(self).items() if value is not None}
 
 
 class Invitation(Section):

@@ -10,7 +10,7 @@ from typing import Annotated, Final, TypeAlias
 
 import typer
 
-from tallystick.errors import AccessDenied, ArchiveUnavailable, InvalidArgument, ProtocolError
+from tallystick.errors import AccessDenied, ArchiveUnavailable, InvalidArgument
 from tallystick.reading.history import HistoryFilter, Outcome
 from tallystick.reading.posting import Side
 from tallystick.resources.grants import GrantState
@@ -138,7 +138,7 @@ def _accounts_of(opened: Session, owner: PrincipalId, period: Period | None) -> 
     noted = client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
     found = dict.fromkeys(row.account for row in noted if row is not None and row.owner == owner)
     is_past = period is not None and period.to_ns < client.now_ns()
-    with suppress(AccessDenied, ProtocolError):  # another's key, or a node of an early release
+    with suppress(AccessDenied):  # another's key
         for row in client.rows(AccountRow, owner):
             if row.flags & special or row.account in found:
                 continue

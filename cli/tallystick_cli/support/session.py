@@ -22,7 +22,6 @@ from tallystick.errors import (
     ConfigurationError,
     ConnectionFailed,
     InvalidArgument,
-    ProtocolError,
 )
 from tallystick.keys.keyfile import Signer
 from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount, symbols_in
@@ -123,7 +122,7 @@ class Session:
 
     def own_accounts(self) -> list[AccountRow]:
         """Returns up to 1,000 accounts of the signer, or none if its key cannot read accounts."""
-        with suppress(AccessDenied, ConfigurationError, ProtocolError):
+        with suppress(AccessDenied, ConfigurationError):
             return [*islice(self.client.rows(AccountRow), limits.MAX_PAGE_RECORDS)]
         return []
 

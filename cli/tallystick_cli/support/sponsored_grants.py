@@ -5,7 +5,6 @@ history has the terms.
 """
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from dataclasses import fields
 
 from tallystick.client import Client
@@ -33,15 +32,10 @@ def sponsored_grants(
     """
     accounts: list[AccountRow] = []  # read first, so that a new grant does not look pruned
     if from_ns < client.now_ns() - CORRECTION_WINDOW_NS:
-        with suppress(ProtocolError):  # the node's release cannot list accounts
-            rows: Iterable[AccountRow | None] = (
-                client.rows(AccountRow, sponsor)
-                if among is None
-                else client.accounts.get_many(among)
-            )
-            accounts = [
-                x for x in rows if x and x.owner == sponsor and x.flags & AccountFlags.GRANT
-            ]
+        rows: Iterable[AccountRow | None] = (
+            client.rows(AccountRow, sponsor) if among is None else client.accounts.get_many(among)
+        )
+        accounts = [x for x in rows if x and x.owner == sponsor and x.flags & AccountFlags.GRANT]
     found = {each.account.account: each for each in client.grants(sponsor)}
     executed = HistoryFilter(outcome=Outcome.EXECUTED, since_ns=from_ns)
     for row in (each for each in accounts if each.account not in found):

@@ -13,7 +13,6 @@ Amounts are in the payee's minor units, and prices are in the payer's.
 """
 
 import asyncio
-import dataclasses
 import math
 from collections.abc import Callable
 from contextlib import suppress
@@ -35,14 +34,12 @@ from tallystick.errors import (
     ConfigurationError,
     InvalidArgument,
     NoRoute,
-    ProtocolError,
     ReferenceUsed,
     TallystickError,
 )
 from tallystick.errors.key_lookups import KeyLookup
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.history import HistoryRecord
-from tallystick.reading.open_holds import RESERVES
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.payments import Payments
@@ -443,7 +440,7 @@ class Bridges(Resource):
         for the relayers in the address book.
         """
         account = self._ids.account(from_account)
-        with suppress(AccessDenied, ConfigurationError, InvalidArgument, ProtocolError):
+        with suppress(AccessDenied, ConfigurationError, InvalidArgument):
             retained = await Payments(self._connection).find(reference, Kind.RESERVE, signer=signer)
             if payment := _begun_payment(retained, account):
                 return payment
@@ -468,7 +465,7 @@ class Bridges(Resource):
                 return False
             return record.destination is not None and is_wanted(each.made, record)
 
-        wanted = dataclasses.replace(RESERVES, counterparty=agent)
+        wanted = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED, counterparty=agent)
         found = await first_confirmed(self._connection, account, wanted, fits, signer)
         return None if found is None else _begun_payment(found, account)
 

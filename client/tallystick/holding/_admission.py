@@ -16,7 +16,7 @@ Shared captures wait longer for each other as the surplus shrinks.
 |---|---|
 | shows a surplus | is placed |
 | shows none | raises `PayeeOverloaded` |
-| is not supported or not allowed | is judged by a surplus of the last minute, or else placed |
+| is not allowed | is judged by a surplus of the last minute, or else placed |
 | fails | is placed if the last surplus covers it or none is known; else raises the read's error |
 """
 
@@ -28,7 +28,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import limits
-from tallystick.errors import AccessDenied, PayeeOverloaded, ProtocolError, TallystickError
+from tallystick.errors import AccessDenied, PayeeOverloaded, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.quotas import Quotas
 from tallystick.transport.retry import TimeLeft
@@ -241,9 +241,9 @@ class HoldAdmission:
         placed_count, earlier_count = payee.open_count, payee.admitted_count - payee.placing_count
         try:
             quotas = await self._read_quotas(signer)
-        except (ProtocolError, AccessDenied):
+        except AccessDenied:
             payee.reread_below, payee.failure = -math.inf, None
-            valid_s = limits.QUOTAS_MIN_VALID_S  # a token may have expired, or one node be older
+            valid_s = limits.QUOTAS_MIN_VALID_S  # a token may have expired
             if loop.time() > payee.read_at_s + limits.QUOTAS_UNREADABLE_S:
                 payee.surplus, valid_s = math.inf, limits.QUOTAS_UNREADABLE_S
                 payee.capture_delay_s = 0.0

@@ -4,8 +4,7 @@ A check joins only a request that has not been sent, so it sees every write that
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 
 from tallystick import limits
@@ -13,18 +12,15 @@ from tallystick.base.connection import Connection
 from tallystick.holding._records_fast_path import ReserveRecord
 from tallystick.holding._served import card_terms, record_of
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.history import RecordPage
-from tallystick.reading.open_holds import RESERVES
 from tallystick.reading.row_codec import decode_rows
 from tallystick.transport.nodes import GET_HOLDS
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import AccountId, HoldId, PrincipalId, PublicKey
-from tallystick_ledger.records import Reserve
 from tallystick_ledger.state_rows import DestinationRow, HoldRow, MandatedHoldRow, TermsRow
 from tallystick_proto.v1 import ledger_pb2
 
-# A hold's row, and its RESERVE with all extensions. An older node shows too little for the latter.
-_Found = dict[HoldId, tuple[HoldRow, ReserveRecord | None]]
+# A hold's row, and its RESERVE with all extensions.
+_Found = dict[HoldId, tuple[HoldRow, ReserveRecord]]
 
 
 @dataclass(slots=True, eq=False)
@@ -35,11 +31,8 @@ class _Batch:
 class PresentedHolds:
     """One client's reads for `holds.accept`."""
 
-    def __init__(
-        self, connection: Connection, read_history: Callable[..., Awaitable[RecordPage]]
-    ) -> None:
+    def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._read_history = read_history
         # For each payee's key, the batch that further checks can still join.
         self._unsent: dict[PublicKey, _Batch] = {}
         self._in_flight_count = 0
@@ -61,14 +54,14 @@ class PresentedHolds:
         read = partial(self._read_batch, batch, payee, timeout_s)
         # The batch is sent after this check joins, so even an empty result needs no second read.
         found = await self._connection.shared_read(batch, read, payee, timeout_s, lambda _: True)
-        row, record = found.get(hold, (None, None))
-        if row is None or (row.payer_account, row.payee_account) != accounts:
+        if hold not in found:
+            return None
+        row, record = found[hold]
+        if (row.payer_account, row.payee_account) != accounts:
             return None
         if await self._owner(row.payee_account, payee, time) != payee.principal:
             return None
-        # An older node's response lacks the mandate, so the record must come from the history.
-        record = record or await self._search_history(row, payee, time)
-        return None if record is None else (row, record)
+        return row, record
 
     async def _read_batch(self, batch: _Batch, payee: Signer, timeout_s: float | None) -> _Found:
         """Reads a batch of holds. If a read is in flight, first waits for more checks to join."""
@@ -106,45 +99,12 @@ class PresentedHolds:
             self._owners[account] = row.owner
         return self._owners[account]
 
-    async def _search_history(
-        self, row: HoldRow, payee: Signer, time: TimeLeft
-    ) -> ReserveRecord | None:
-        """Finds a hold's RESERVE, because nodes up to 0.9.0 do not return its mandate."""
-        # The hold's creation time is the timestamp of its RESERVE, so one nanosecond is searched.
-        moment = replace(RESERVES, since_ns=row.created_at_ns, until_ns=row.created_at_ns + 1)
-        page_token = b""
-        while True:
-            page = await self._read_history(
-                row.payee_account,
-                wanted=moment,
-                page_token=page_token,
-                with_conts=True,  # the terms and the destination are in continuation records
-                signer=payee,
-                deadline_s=time.left_s,
-            )
-            for entry in page.records:
-                if entry.made == row.hold and isinstance(placed := entry.record, Reserve):
-                    record = record_of(row, placed.terms)
-                    record.destination = placed.destination
-                    if placed.terms is not None:
-                        record.mandate = placed.terms.mandate
-                    return record
-            page_token = page.page_token
-            if not page_token:
-                return None
-
 
 def _decode(response: ledger_pb2.GetHoldsResponse, count: int) -> _Found:
-    """Returns the row and the RESERVE record of each hold that was found, out of `count` requested.
-
-    The records are None if the node omits the mandates, as nodes up to 0.9.0 do.
-    """
-    rows = decode_rows(HoldRow, response.rows, count)
-    if not response.mandates:
-        return {row.hold: (row, None) for row in rows if row is not None}
+    """Returns the row and the RESERVE record of each hold that was found, out of `count`."""
     found: _Found = {}
     for row, terms, mandated, cross_ledger in zip(
-        rows,
+        decode_rows(HoldRow, response.rows, count),
         decode_rows(TermsRow, response.terms, count),
         decode_rows(MandatedHoldRow, response.mandates, count),
         decode_rows(DestinationRow, response.destinations, count),

@@ -34,10 +34,6 @@ from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsR
 
 # How much two nodes may differ on `complete_since_ns`, because they read at different moments.
 _TOLERANCE_NS: Final = 10_000_000_000
-_OLD_NODES: Final = (
-    "A lookup by idempotency key needs nodes newer than release 0.5. Until they are upgraded, "
-    "search the history: tallystick history ACCOUNT --reference KEY"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +56,7 @@ class KeyFinder:
         """Returns the confirmed result for each key's number, in order.
 
         Raises:
-            ProtocolError: Fewer than two nodes support the lookup.
+            ProtocolError: The nodes rejected the request as malformed.
             AccessDenied: The read key may not read the principal's records.
             ConnectionFailed: No two nodes agreed in time.
         """
@@ -130,10 +126,7 @@ class KeyFinder:
             return await self.reader.ask_once(
                 address, FIND_RECORDS, request, self.read_key, timeout_s, max_s=self.deadline_s
             )
-        except ProtocolError as error:
-            error.advice = _OLD_NODES
-            return error
-        except (AccessDenied, ConnectionFailed) as error:
+        except (AccessDenied, ConnectionFailed, ProtocolError) as error:
             return error
 
     def _decode(self, found: KeyedRecord, since_ns: TimestampNs) -> KeyLookup:

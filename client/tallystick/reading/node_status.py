@@ -95,6 +95,4 @@ def decode_status(answer: ledger_pb2.GetStatusResponse, address: str) -> NodeSta
         PeerInfo(peer.raft_id, peer.connected, peer.match_index, peer.state)
         for peer in answer.peers
     )
-    for name in ("rules_version", "newest_rules_version"):  # version 0.1.0 reports neither
-        found[name] = found[name] or rules.FIRST
     return NodeStatus(address=address, leader_raft_id=answer.leader.raft_id, **found)

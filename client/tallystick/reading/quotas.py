@@ -73,7 +73,7 @@ async def read_quotas(
     *,
     stale: bool = False,
 ) -> Quotas:
-    """Reads a principal's quotas from the presumed leader. An older node causes `ProtocolError`."""
+    """Reads a principal's quotas from the presumed leader."""
     request = monitoring_pb2.GetQuotasRequest(principal=principal, stale=stale)
     response = await reader.call(GET_QUOTAS, request, key, deadline_s)
     return Quotas(

@@ -6,14 +6,13 @@ therefore block a payer with many keys for that whole time.
 
 from tallystick.base.connection import Connection
 from tallystick.building.draft import build
-from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError
+from tallystick.errors import AccessDenied, ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.quotas import read_quotas
 from tallystick.resources.proposals import Orders
 from tallystick.results import Receipt
 from tallystick_ledger.genesis import reference_cap
 from tallystick_ledger.records import ReferenceWindow
-from tallystick_proto.v1 import ledger_pb2
 
 
 async def propose_retention(
@@ -38,13 +37,6 @@ async def propose_retention(
 
 
 async def _cap_in_force(connection: Connection, operator: Signer, deadline_s: float | None) -> int:
-    """Reads the cap. Older nodes do not report it, so it then follows from their retention."""
     reader, timeout_s = connection.reader, connection.read_timeout_s(deadline_s)
-    try:
-        quotas = await read_quotas(reader, operator.principal, operator.key, timeout_s)
-    except (ProtocolError, AccessDenied):
-        request = ledger_pb2.GetStatusRequest(linearizable=True)
-        status = await reader.status(request, None, timeout_s, None)
-        initial = connection.genesis.caps.references if connection.genesis else 0
-        return max(initial, reference_cap(status.reference_window_ns))
+    quotas = await read_quotas(reader, operator.principal, operator.key, timeout_s)
     return quotas.idempotency_keys.limit

@@ -110,14 +110,14 @@ async def learn_unit(
 ) -> None:
     """Looks up a symbol that the address book lacks, and lets the client use it from now on.
 
-    Does nothing if there is no such unit, the key cannot read, or the nodes are too old.
+    Does nothing if there is no such unit, or the key cannot read.
     """
     if not (isinstance(unit, str) and is_symbol(unit)) or unit in connection.ids.book.units:
         return
     request = ledger_pb2.GetRowsRequest(table=UnitRow.TABLE, symbol=unit)
     try:
         rows = await agreed(connection, GET_ROWS, request, lambda x: x.rows, signer, deadline_s)
-    except (AccessDenied, ConfigurationError, ProtocolError):
+    except (AccessDenied, ConfigurationError):
         return
     for row in filter(None, decode_rows(UnitRow, ledger_pb2.GetRowsResponse(rows=rows))):
         _LOG.info(

@@ -21,8 +21,6 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import aclosing, suppress
-from dataclasses import replace
 from functools import partial
 from types import MethodType
 from typing import Any, Final
@@ -35,7 +33,6 @@ from tallystick.building.references import Reference, resolve_reference
 from tallystick.errors import (
     InvalidArgument,
     LookupFailed,
-    ProtocolError,
 )
 from tallystick.holding._acceptance import AcceptRequest, SharedLock
 from tallystick.holding._default_payee import DefaultPayee
@@ -60,11 +57,9 @@ from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
-from tallystick.reading import open_holds
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import Confirmed
-from tallystick.resources.history import History
 from tallystick.resources.rows import read_pages
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
@@ -88,16 +83,12 @@ from tallystick_ledger.records import (
     ServedUsage,
 )
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.state_rows import HoldRow, TermsRow
+from tallystick_ledger.state_rows import HoldRow, Table, TermsRow
 from tallystick_proto.v1 import ledger_pb2
 
 DEFAULT_HOLD_S: Final = 60.0
 _UNKNOWN_TIME = TimestampNs(0)
 _SAME_EXPIRY = TimestampNs(0)
-
-
-# The allowance for the local clock being ahead of log time when computing a hold's maximum age.
-_CLOCK_MARGIN_NS: Final = 600_000_000_000
 
 
 class Holds(Resource):
@@ -108,7 +99,7 @@ class Holds(Resource):
         self._card_reader = CardReader(connection)
         self._default_payee = DefaultPayee(connection, Accounts(connection).get)
         self._read_confirmed = partial(Confirmed(connection).rows, HoldRow)
-        self._presented = PresentedHolds(connection, History(connection).page)
+        self._presented = PresentedHolds(connection)
         self._prices = PriceCache()
 
     def reserve(
@@ -633,27 +624,13 @@ class Holds(Resource):
         row = await Accounts(self._connection).get(account, signer=signer, deadline_s=deadline_s)
         if row is None:
             raise LookupFailed(f"Account {account.hex()} not found, or not visible to this key.")
-        request = open_holds.list_request(account)
-        asking = self._connection.read_context(signer, deadline_s)
-        with suppress(ProtocolError):  # a node of an earlier release has no index of open holds
-            pages = read_pages(self._connection, HoldRow, request, asking)
-            return open_holds.oldest_first([hold async for page in pages for hold in page])
-        since_ns = 0
-        if self._connection.genesis is not None:
-            longest_ns = self._connection.genesis.hold_max_lifetime_ns + _CLOCK_MARGIN_NS
-            since_ns = max(0, self._connection.environment.now_ns() - longest_ns)
-        records = History(self._connection)(
-            account,
-            wanted=replace(open_holds.RESERVES, since_ns=since_ns),
-            page_size=limits.MAX_PAGE_RECORDS,
-            signer=signer,
+        request = ledger_pb2.GetRowsRequest(
+            table=Table.HOLD, of=Table.ACCOUNT, id=account, limit=limits.MAX_PAGE_RECORDS
         )
-
-        async def read(holds: list[HoldId]) -> list[HoldRow | None]:
-            return await self.get(holds, signer=signer, deadline_s=deadline_s)
-
-        async with aclosing(records):
-            return await open_holds.find(records, row, read)
+        asking = self._connection.read_context(signer, deadline_s)
+        pages = read_pages(self._connection, HoldRow, request, asking)
+        holds = [hold async for page in pages for hold in page]
+        return sorted(holds, key=lambda hold: (hold.created_at_ns, hold.hold))
 
     async def get_terms(
         self,

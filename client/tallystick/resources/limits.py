@@ -128,7 +128,7 @@ class Limits(Resource):
         self, *, signer: Signer | None = None, deadline_s: float | None = None
     ) -> dict[LimitRow, int]:
         """Returns the limits on a key, on the keys that it is delegated under, and on its principal
-        and accounts. Nodes of earlier releases reveal neither delegations nor rotations.
+        and accounts.
 
         Args:
             signer: The key. Defaults to the client's signer.
@@ -145,7 +145,7 @@ class Limits(Resource):
         request = ledger_pb2.GetLimitsRequest(principal=own.principal, of_signing_key=True)
         asking = self._connection.read_context(own, deadline_s)
         answer = await self._connection.reader.limits(request, *asking)
-        above = {key: level for level, key in enumerate(answer.chains or [own.public_key])}
+        above = {key: level for level, key in enumerate(answer.chains)}
         return {
             row: above.get(row.subject, 0)
             for row in answer.limits
@@ -153,9 +153,7 @@ class Limits(Resource):
         }
 
     async def _delegation_chain(self, signer: Signer) -> tuple[bytes, ...]:
-        """Returns the first key of a key's rotation chain, and then those of its ancestors. Nodes
-        of earlier releases return nothing.
-        """
+        """Returns the first key of a key's rotation chain, and then those of its ancestors."""
         request = ledger_pb2.GetLimitsRequest(of_signing_key=True)
         context = self._connection.read_context(signer, None)
         return (await self._connection.reader.limits(request, *context)).chains

@@ -144,8 +144,8 @@ class Proofs(Resource):
             deadline_s: Timeout in seconds.
 
         Raises:
-            ConnectionFailed: Fewer than `quorum` nodes signed the same labels. Nodes of release
-                0.4.0 and earlier sign none. The receipt is valid without them.
+            ConnectionFailed: Fewer than `quorum` nodes signed the same labels. The receipt is
+                valid without them.
             ConfigurationError: The client was not given the genesis.
         """
         self._known_genesis()
@@ -181,7 +181,7 @@ class Proofs(Resource):
             await asyncio.gather(*asked, return_exceptions=True)
         raise ConnectionFailed(
             f"Fewer than {needed} nodes signed the receipt's unit and names.{cause}",
-            advice="Nodes of release 0.4.0 and earlier cannot. Upgrade them, or try again later.",
+            advice="Try again later.",
         )
 
     async def checkpoint(
@@ -341,8 +341,7 @@ class Proofs(Resource):
         self._known_genesis()
         within_s = self._connection.read_timeout_s(deadline_s)
         request = ledger_pb2.GetMembersRequest(behind=_ALL_STEPS)
-        # Older releases do not support membership changes, and only a faulty node denies access.
-        with suppress(ProtocolError, AccessDenied):
+        with suppress(AccessDenied):  # only a faulty node denies access
             await self._connection.reader.call(GET_MEMBERS, request, None, within_s)
         await self._connection.members.refresh()
         return self._connection.members.file
@@ -462,7 +461,7 @@ class Proofs(Resource):
 
         Raises:
             AccessDenied: The key is not an AUDIT key.
-            ConnectionFailed, ProtocolError: The read failed, or the node is of an earlier release.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         request = ledger_pb2.GetEpochSignatureRequest(number=number)
         key, reader = self._connection.signers.key_to_read(signer), self._connection.reader

@@ -192,7 +192,7 @@ class Orders(Resource):
         Raises:
             AccessDenied: The key is not an operator's or an auditor's.
             ConnectionFailed: No two nodes agreed in time.
-            ProtocolError: The nodes' release is older than 0.7.0.
+            ProtocolError: The response is invalid.
         """
         connection, request = self._connection, ledger_pb2.GetOrdersRequest(with_powers=True)
         try:
@@ -211,10 +211,7 @@ class Orders(Resource):
             )
         response = ledger_pb2.GetOrdersResponse.FromString(encoded)
         if not response.HasField("powers"):
-            raise ProtocolError(
-                "The nodes cannot list the operators' keys.",
-                advice="Upgrade the nodes to release 0.7.0 or later.",
-            )
+            raise ProtocolError("The nodes' response lacks the operators' keys.")
         return decode_powers(response, connection.ledger_time.now_ns())
 
     async def _fetch_pending(

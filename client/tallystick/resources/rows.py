@@ -5,8 +5,7 @@
     models, regions = await client.rows.get(ListRow, [grant.models, grant.regions])
 
 Row types are in `tallystick_ledger.state_rows`, and access rules in docs/operations/security.md.
-Rows that a key cannot read appear not to exist. Nodes of earlier releases do not support these
-reads, which then raise `ProtocolError`.
+Rows that a key cannot read appear not to exist.
 """
 
 from collections.abc import AsyncGenerator, Sequence

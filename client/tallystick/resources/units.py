@@ -328,7 +328,7 @@ class Units(Resource):
         Any active key can read them. Two nodes must agree, unless the client knows only one.
 
         Raises:
-            ProtocolError: The nodes' release is older than 0.8.0.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         ids = await self._resolve_all(units, signer, deadline_s)
         confirmed = Confirmed(self._connection)
@@ -346,15 +346,14 @@ class Units(Resource):
 
         Raises:
             AccessDenied: The key is not an OPERATE or AUDIT key.
-            ProtocolError: The node's release is older than 0.8.0.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         ids = await self._resolve_all(units, signer, deadline_s)
         request = ledger_pb2.GetOrdersRequest(supply_of=ids)
         response = await self._connection.call(GET_ORDERS, request, signer, deadline_s)
         if len(response.supplies) != len(ids):
             raise ProtocolError(
-                "The node cannot report a unit's totals.",
-                advice="Upgrade the nodes to release 0.8.0 or later.",
+                f"A node returned {len(response.supplies)} totals for {len(ids)} units."
             )
         return [*map(decode_totals, response.supplies)]
 
@@ -434,7 +433,7 @@ class Units(Resource):
             rows = await Confirmed(connection).rows(
                 UnitRow, [*(wanted - same)], signer=signer, deadline_s=deadline_s
             )
-        except (AccessDenied, ConfigurationError, ProtocolError):
+        except (AccessDenied, ConfigurationError):
             return None
         for row in filter(None, rows):
             if symbol := _conflict(book, row):

@@ -25,7 +25,6 @@ from tallystick_node.clients.access import ReaderView
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
 from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads, shows_record
-from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs, record_at
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -37,7 +36,6 @@ _Proof = TypeVar("_Proof")
 class ProofService(ReadService):
     history: HistoryReads
     proofs: Proofs
-    steps: MembershipProofs
     restorations: bytes
 
     def methods(self) -> dict[str, Work]:
@@ -68,7 +66,6 @@ class ProofService(ReadService):
                     grpc.StatusCode.UNAVAILABLE,
                     f"old_size is beyond the end of the log, which has {size} envelopes",
                 )
-        note = await self.steps.with_genesis_signatures(note)
         return pb.GetCheckpointResponse(
             note=note.encode().encode(), consistency=consistency, restorations=self.restorations
         )
@@ -80,8 +77,7 @@ class ProofService(ReadService):
         receipt = await self._receipt(request, caller, context)
         if receipt is None:
             return pb.GetReceiptResponse()
-        note = await self.steps.with_genesis_signatures(receipt.checkpoint)
-        return pb.GetReceiptResponse(receipt=receipt.with_checkpoint(note).encode().encode())
+        return pb.GetReceiptResponse(receipt=receipt.encode().encode())
 
     async def get_labels(
         self, request: pb.GetLabelsRequest, caller: Caller, context: RawContext

@@ -48,9 +48,6 @@ from tallystick_node.storage.membership_changes import MembershipChange
 _log = structlog.get_logger(__name__)
 
 _NO_ACCOUNT: Final = bytes(ID_BYTES)
-# A follower catches up with this node's applied index after one more leader message.
-_ASK_TIMES: Final = 5
-_ASK_AGAIN_S: Final = 0.1
 
 
 @dataclass(kw_only=True, eq=False)
@@ -71,9 +68,6 @@ class MembershipProofs:
     membership: Callable[[], Membership]
     ask: Callable[[int, int], Awaitable[bytes | None]]
     _known: tuple[int, History] = field(init=False)
-    _shown: Note | None = field(
-        default=None, init=False
-    )  # the latest result of `with_genesis_signatures`
 
     def __post_init__(self) -> None:
         self._known = 0, History.from_genesis(self.genesis)
@@ -149,32 +143,6 @@ class MembershipProofs:
             return (await self.proofs.checkpoint(size)).encode().encode()
         except (NotReachedError, NoSuchTreeError, DamagedLogError):
             return b""
-
-    async def with_genesis_signatures(self, note: Note) -> Note:
-        """Tries to add signatures from the genesis nodes to a checkpoint that none of them has
-        signed.
-
-        Released SDKs know only the genesis keys, and reject a checkpoint signed only by a later
-        member. The request is retried, since peers may apply the latest block slightly after this
-        node.
-        """
-        genesis = Membership.from_genesis(self.genesis)
-        own = checkpoints.without_strangers(note, self.genesis, genesis)
-        first = genesis.members.keys() & self.membership().members.keys()
-        if own.signatures or not first:
-            return note
-        if self._shown is not None and self._shown.text == note.text:
-            return self._shown
-        size = Checkpoint.parse(note.text).size
-        for _ in range(_ASK_TIMES):
-            answers = await asyncio.gather(*(self.ask(peer, size) for peer in first))
-            found = filter(None, (self._read(each, own, genesis) for each in answers))
-            merged = checkpoints.merged([note, *found])
-            if len(merged.signatures) > len(note.signatures):
-                self._shown = merged
-                return self._shown
-            await asyncio.sleep(_ASK_AGAIN_S)
-        return note
 
     def page(self, behind: int) -> list[str]:
         """Returns a page of encoded proofs, skipping the first `behind`."""

@@ -9,8 +9,6 @@ from aiohttp import web
 from tests.apps.bridge.world import MONEY, until
 from tests.distance.ledgers import run
 
-from tallystick import ProtocolError
-from tallystick.resources.payments import Payments
 from tallystick_bridge import limits, payee_transfers
 from tallystick_bridge.http_server import _RequestHandlers
 from tallystick_bridge.payee_transfers import FoundTransfers
@@ -45,7 +43,7 @@ async def test_a_payment_before_a_crash_is_found_by_key_or_history(scene, monkey
     if finds_keys:
         monkeypatch.setattr(payee_transfers, "look_up", AsyncMock(return_value=FoundTransfers()))
     else:
-        monkeypatch.setattr(Payments, "find_many", AsyncMock(side_effect=ProtocolError("old")))
+        monkeypatch.setattr(payee_transfers, "find_payments", AsyncMock(return_value={}))
     hold = await scene.send()
     sequence = await scene.pay_by_hand(hold)
     async with scene.agent():

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
+import pytest
 from tests.apps.bridge.world import MONEY
 from tests.client.memory_ledger import only_in_memory
 
@@ -59,8 +60,9 @@ async def test_a_late_refund_is_owed_in_proportion_once_its_hold_is_deleted(scen
             assert [each and each.amount for each in owed] == [None, 1, 2, None, 15]
         for _ in range(2):  # as a second relayer would
             assert await refunds._send(received[1], Mock(), is_first=True)
-        monkeypatch.setattr(Payments, "find", AsyncMock(side_effect=ProtocolError("old nodes")))
-        assert await refunds._send(received[1], Mock(), is_first=True)
+        monkeypatch.setattr(Payments, "find", AsyncMock(side_effect=ProtocolError("Malformed.")))
+        with pytest.raises(ProtocolError):  # instead of counting the refund as forwarded
+            await refunds._send(received[1], Mock(), is_first=True)
         assert await refunds.unfinished() == [received[0], *received[2:]]
     assert await spent(scene, 0) == 209
 

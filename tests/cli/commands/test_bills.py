@@ -9,9 +9,10 @@ from tests.cli.commands.command_line import Run, at_once, cluster, market, run
 
 from tallystick import CaptureSource, Client, parse_usage
 from tallystick.errors import InvalidArgument
-from tallystick_cli.commands.receipt.model_name_cache import FILE_NAME, cached_usage, look_up_usage
+from tallystick_cli.commands.receipt.usage import describe_with_prices, named_usage
 from tallystick_cli.support.cited_records import find_record
 from tallystick_cli.support.options import session
+from tallystick_ledger.records import decode
 
 __all__ = ["at_once", "cluster", "market", "run"]  # fixtures
 
@@ -194,7 +195,7 @@ def test_charge_usage_is_shown_after_its_hold_is_pruned(run: Run, charged: str, 
 
 
 @pytest.mark.extended
-def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated: str) -> None:
+def test_the_usage_of_a_receipt_has_names_only_from_its_labels(estimated: str) -> None:
     with session(None, Path("alice")) as opened:
         account = opened.book.account("till")
         entry = find_record(opened, account, int(estimated))
@@ -204,14 +205,15 @@ def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated
             sequence=entry.sequence,
             timestamp_ns=entry.timestamp_ns,
         )
-        assert cached_usage(Path(), receipt, "origin").text.startswith("10 of meter ")
-        online = look_up_usage(opened, account, receipt, "origin")
-    assert online.text == "m-large: 10 input at 1.50 USD a million"
-    offline = cached_usage(Path(), receipt, "origin")
-    assert (offline.text, offline.data) == ("m-large: 10 input", online.data)
-    assert cached_usage(Path(), receipt, "another ledger").data["model"] is None
-    Path(FILE_NAME).write_text("damaged")
-    assert cached_usage(Path(), receipt, "origin").data["meters"][0]["quantity"] == "10"
+        priced = describe_with_prices(opened, account, receipt)
+    assert priced == "m-large: 10 input at 1.50 USD a million"
+    ((meter, _),) = decode(receipt.record).usage.lines
+    bare = named_usage(receipt, None)
+    assert (bare.text, bare.data["model"]) == (f"10 of meter {meter.hex()}", None)
+    named = named_usage(receipt, SimpleNamespace(model="m-large", meters={meter: "input"}))
+    assert named.text == "m-large: 10 input"
+    line = {"meter": meter.hex(), "name": "input", "quantity": "10"}
+    assert named.data == {"model": "m-large", "meters": [line]}
 
 
 @pytest.mark.thorough

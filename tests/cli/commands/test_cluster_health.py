@@ -1,11 +1,13 @@
 """What `tallystick status` concludes from the nodes' responses."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 
-from tallystick.errors import ConnectionFailed
+from tallystick import Client
+from tallystick.errors import ConnectionFailed, ProtocolError
 from tallystick.reading.node_health import HealthDetails, NodeCapacity, NodeHealth, OldLogStatus
 from tallystick.reading.node_status import decode_status
 from tallystick.reading.quotas import Quota
@@ -92,19 +94,18 @@ def test_a_lag_is_reported_only_if_the_leader_has_reached_the_peer(connected, ma
 
 
 @pytest.mark.usefixtures("market")
-def test_status_checks_nodes_that_do_not_report_their_health(run: Run) -> None:
+def test_status_passes_healthy_nodes(run: Run) -> None:
     ran = run("status", "--check", "--json")
-    assert (ran.exit_code, ran.json["problems"], ran.json["unchecked"]) == (0, [], [1, 2, 3])
+    assert (ran.exit_code, ran.json["problems"], ran.json["unchecked"]) == (0, [], [])
     assert ran.json["quorum"] == {"ok": True, "voters": [1, 2, 3], "active": [1, 2, 3], "needed": 2}
-    assert "nodes 1, 2, 3: not supported by the release" in run("status").out
 
 
 @pytest.mark.usefixtures("market")
-def test_a_current_node_without_a_health_response_fails_the_check(
+def test_a_node_without_a_health_response_fails_the_check(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A proxy may route only the ledger service."""
-    monkeypatch.setattr("tallystick_cli.support.operators.cluster_health._WITHOUT_HEALTH", ())
+    monkeypatch.setattr(Client, "health", Mock(side_effect=ProtocolError("UNIMPLEMENTED")))
     ran = run("status", "--check", "--json")
     assert ran.exit_code == 1
     assert "could not be checked" in ran.json["problems"][0]

@@ -464,7 +464,7 @@ def test_operators_in_office_upgrade_without_a_lost_node(
     run("principal", "new", "dora", "--type", "operator")
     run("key", "revoke", "third")
     first = run(*command, "third")
-    for words in ("need release 0.8.0", "make dora an operator", "proposal withdraw"):
+    for words in ("make dora an operator", "proposal withdraw"):
         assert words in first.err
     for order in run("proposal", "list", "--json").json["orders"]:
         run("proposal", "sign", str(order["number"]), "-k", "second")

@@ -125,13 +125,13 @@ def test_labels_that_too_few_nodes_signed_are_not_shown(sale, verify):
     assert PAID in verify(receipt, "--quorum", "1").out
 
 
-def test_a_node_of_an_earlier_release_still_gives_a_valid_receipt(sale, layout, run, monkeypatch):
-    missing = replace(proofs.GET_LABELS, path=f"{proofs.GET_LABELS.path}OfALaterRelease")
+def test_a_receipt_whose_labels_no_node_signs_is_still_valid(sale, layout, run, monkeypatch):
+    missing = replace(proofs.GET_LABELS, path=f"{proofs.GET_LABELS.path}Missing")
     monkeypatch.setattr(proofs, "GET_LABELS", missing)
     monkeypatch.chdir(layout.directory)
     write_key_file(Path("ann.key"), new_key_file(b"a" * 32))
     ran = run("receipt", sale.payer.hex(), str(sale.paid.sequence), "-o", "old", "-k", "ann.key")
-    assert (ran.exit_code, "Upgrade them" in ran.err) == (0, True), ran
+    assert (ran.exit_code, "valid without them" in ran.err) == (0, True), ran
     assert "are not proved" in run("verify", "old").out
 
 

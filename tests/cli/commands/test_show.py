@@ -4,10 +4,6 @@ import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 from tests.client.fake_node import FakeCluster
 
-from tallystick.client import Client
-from tallystick.errors import AccessDenied
-from tallystick.reading.envelope_lookup import ANYBODY
-
 pytestmark = pytest.mark.thorough
 
 __all__ = ["cluster", "market", "run"]  # fixtures
@@ -60,19 +56,3 @@ def test_foreign_record_is_distinguished_from_a_missing_record(run: Run, paid: s
     assert "+12.50 USD\ttill, reference 7" in run("show", "8", "-k", "bob").out
     assert run("show", "99", "-k", "bob", "--json").json == {"presence": "NOT_YET"}
     assert "The ledger has no record 99 yet." in run("show", "99", "-k", "bob").out
-
-
-def test_older_node_reports_only_the_callers_envelopes(
-    run: Run, paid: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    real = Client.get_envelope
-
-    def older(client: Client, by: object, principal: object = None) -> object:
-        if principal == ANYBODY:
-            raise AccessDenied("ids have 16 bytes")
-        return real(client, by, principal=principal)  # type: ignore[arg-type]
-
-    monkeypatch.setattr(Client, "get_envelope", older)
-    assert run("show", paid, "-k", "alice", "--json").json["presence"] == "FOUND"
-    assert run("show", OLD_ID, "-k", "bob", "--json").json == {"presence": "NOT_YOURS"}
-    assert "another principal's may" in run("show", OLD_ID, "-k", "bob").out

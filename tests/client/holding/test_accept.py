@@ -31,20 +31,7 @@ def refusal(market, accept):
     return reason
 
 
-@pytest.fixture(params=["new node", "old node"])
-def _any_node(request, provider):
-    call = provider._connection.call
-
-    def call_old_node(method, message, *rest):
-        if method is GET_HOLDS:
-            message.with_mandates = message.with_destinations = False
-        return call(method, message, *rest)
-
-    if request.param == "old node":
-        provider._connection.call = call_old_node
-
-
-@pytest.mark.usefixtures("network", "_any_node")
+@pytest.mark.usefixtures("network")
 async def test_a_matching_hold_pays_for_one_call(market, place, accept, refusal):
     hold = await place()
     async with accept(hold.hex()) as held, market.new_client(market.payee) as other:
@@ -61,7 +48,7 @@ async def test_one_of_ten_concurrent_calls_is_served(place, accept):
     assert [each.reason for each in results if not isinstance(each, ts.Hold)] == ["used"] * 9
 
 
-@pytest.mark.usefixtures("network", "_any_node")
+@pytest.mark.usefixtures("network")
 async def test_other_terms_are_refused(card, place, refusal):
     for change in ({"overrun": ts.Overrun.CAP}, {"tiers": ["batch"]}, {"regions": ["eu"]}):
         assert await refusal(await place(terms=card.terms("m-small", **change))) == "terms"
@@ -93,7 +80,7 @@ async def test_only_the_callers_hold_for_this_payee_is_found(market, place, refu
         assert await refusal(wrong) == "not_found"
 
 
-@pytest.mark.usefixtures("network", "_any_node")
+@pytest.mark.usefixtures("network")
 async def test_a_hold_that_pays_for_another_call_is_refused(market, provider, card, place, refusal):
     mandate = await market.client.mandates.give(
         market.payer_account, market.payee, 1_000, expires_in_s=600
@@ -134,7 +121,7 @@ async def test_a_slow_call_is_cut_while_it_can_still_be_paid(market, place, acce
     assert held.captured == 16
 
 
-@pytest.mark.usefixtures("network", "_any_node")
+@pytest.mark.usefixtures("network")
 async def test_a_quote_prices_an_accepted_hold(market, provider, card, place, accept):
     model, meter = card.lines[0].model, card.lines[0].meter
     parties = market.payee, provider.ledger_id, market.payer.principal

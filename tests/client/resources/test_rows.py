@@ -67,10 +67,7 @@ async def test_invalid_row_queries_are_rejected(market: Market) -> None:
         await anext(market.client.rows(ListRow, market.payee.principal))
 
 
-@pytest.mark.parametrize("node", ["current", "without an index"])
-async def test_open_holds_are_listed_to_both_sides(market: Market, node, monkeypatch) -> None:
-    if node != "current":
-        monkeypatch.setattr("tests.spec_rows.LISTS", set())
+async def test_open_holds_are_listed_to_both_sides(market: Market) -> None:
     client, payee = market.client, market.payee
     between = market.payer_account, market.payee_account
     made = [(await client.holds.reserve(*between, 10, expires_in_s=60)).id for _ in range(3)]

@@ -1,7 +1,6 @@
 """The slim file for bills agrees with the full cache, through restores and other writers."""
 
-import sqlite3
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from dataclasses import asdict, replace
 from random import Random
 from types import SimpleNamespace
@@ -19,7 +18,6 @@ from tests.client.statements.projections import (
     SMALL,
     booked,
     slim,
-    write_released,
 )
 
 from tallystick.errors import ArchiveUnavailable, ConfigurationError
@@ -482,40 +480,25 @@ def test_a_file_of_the_previous_schema_keeps_every_charge(tmp_path):
         assert kept._db.execute("PRAGMA max_page_count").fetchone()[0] * 4_096 > 17e12
 
 
-@pytest.mark.parametrize(
-    ("cache", "outdated"),
-    [(Cache.FULL, ["sponsored"]), (Cache.SLIM, ["daily", "month", "customer_month"])],
-)
-def test_an_earlier_release_cannot_misread_a_converted_file(tmp_path, cache, outdated):
-    opened = session(tmp_path, sales().entries)
-    with open_as_0_9(cache, opened) as old:
+@pytest.mark.parametrize("is_for_console", [False, True])
+def test_a_file_with_the_trigger_of_an_earlier_upgrade_takes_new_calls(tmp_path, is_for_console):
+    entries = sales().entries
+    opened = session(tmp_path, entries[:4])
+    with Cache.FULL.open(opened) as old:
         catch_up(opened.client, old, [SHOP])
-        expected = billed(old)
-        with cache.open(opened) as kept:
-            assert (billed(kept), kept._schema_version() > 9) == (expected, True)
-        for table in outdated:
-            with pytest.raises(sqlite3.OperationalError, match="no such table"):
-                old._db.execute(f"SELECT * FROM {table}")
-
-
-@pytest.mark.parametrize("schema", [1, 4, 8])
-def test_an_earlier_release_can_book_into_a_converted_file_only_for_the_console(tmp_path, schema):
-    opened = session(tmp_path, sales(2).entries)
-    path, booking = Cache.FULL.path(opened), "UPDATE account SET resume_ns = resume_ns"
-    with booked(Calls()) if schema == 4 else open_as_0_9(Cache.FULL, opened) as earlier:
-        if schema == 4:
-            write_released(path, earlier)
-        else:
-            earlier._db.execute("UPDATE meta SET version = ?", (schema,))
-    with closing(sqlite3.connect(path, isolation_level=None)) as old:
-        old.execute(booking)
-        with Cache.FULL.open(opened) as kept:
-            catch_up(opened.client, kept, [SHOP])
-        with pytest.raises(sqlite3.OperationalError, match="no such function"):
-            old.execute(booking)
-    SlimProjection(path, LEDGER, _slim.Retention()).close()
-    with closing(sqlite3.connect(path, isolation_level=None)) as old_console:
-        assert old_console.execute(booking).rowcount == 1
+        old._db.execute(
+            "CREATE TRIGGER fence BEFORE UPDATE OF resume_ns ON account "
+            "BEGIN SELECT needs_tallystick_0_10(); END"
+        )
+    path = Cache.FULL.path(opened)
+    with (
+        SlimProjection(path, LEDGER, _slim.Retention())
+        if is_for_console
+        else Cache.FULL.open(opened) as kept,
+        booked(sales()) as rebuilt,
+    ):
+        kept.book(SHOP, entries[4:], 0)
+        assert kept.followed(SHOP).columns == rebuilt.followed(SHOP).columns
 
 
 @pytest.mark.parametrize("cache", Cache)

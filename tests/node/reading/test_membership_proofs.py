@@ -24,7 +24,6 @@ from tests.node.store_tools import new_store, reopen
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
-from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import (
@@ -203,24 +202,6 @@ async def test_node_fetches_missed_proof_from_any_peer(tmp_path: Path) -> None:
     world.answers = {4: world.signed(1, 2, 3)}
     assert await world.steps.prove_next()
     world.store.close()
-
-
-async def test_new_node_adds_genesis_node_signatures_for_older_sdks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Released SDKs verify against the genesis, which has no node 4."""
-    monkeypatch.setattr(membership_proofs, "_ASK_AGAIN_S", 0.0)
-    world = NodeWithLearner(tmp_path)
-    steps, genesis = world.steps, world.ledger.genesis
-    remaining = SimpleNamespace(members={2: None, 4: None})
-    steps.membership = lambda: remaining  # type: ignore[assignment]
-    own, known = (Note.parse(world.signed(each).decode()) for each in (4, 1))
-    assert await steps.with_genesis_signatures(known) == known
-    assert await steps.with_genesis_signatures(own) == own, "it does not wait for ever"
-    world.answers = {1: world.signed(1), 2: world.signed(2)}
-    shown = await steps.with_genesis_signatures(own)
-    assert checkpoints.check(shown, genesis).cosigners == {2}
-    assert set(own.signatures) < set(shown.signatures)
 
 
 async def test_restored_node_loads_proof_from_backup(tmp_path: Path) -> None:

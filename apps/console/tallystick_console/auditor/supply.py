@@ -5,15 +5,12 @@ read for 1,000 borrowers, however many other accounts there are. IDs are in hex,
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from tallystick import AccountId, AccountRow, Client, UnitId, UnitTotals
-from tallystick.errors import ProtocolError
 from tallystick.limits import MAX_PAGE_RECORDS
-from tallystick_ledger.ids import issuance_account
-from tallystick_ledger.state_rows import AccountFlags, UnitControlRow
+from tallystick_ledger.state_rows import UnitControlRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,43 +36,25 @@ def read_supplies(
     client: Client, units: Collection[str], borrowers: Collection[str]
 ) -> dict[str, Supply]:
     """Returns the supply of each unit, except for deferred units, which only track debts."""
-    used, granted = Counter[UnitId](), Counter[UnitId]()
+    used = Counter[UnitId]()
     accounts = [AccountId(bytes.fromhex(each)) for each in borrowers]
     for row in filter(None, client.accounts.get_many(accounts) if accounts else []):
         used[row.unit] += max(0, -row.balance)
-        granted[row.unit] += 0 if row.flags & AccountFlags.CLOSED else row.credit_limit
     ids, supplies = [UnitId(bytes.fromhex(each)) for each in units], {}
     for start in range(0, len(ids), MAX_PAGE_RECORDS):
         page = ids[start : start + MAX_PAGE_RECORDS]
-        try:
-            all_totals = client.units.totals(page)
-        except ProtocolError:
-            all_totals, ceilings = _totals_of_old_nodes(client, page, granted), {}
-        else:
-            controls = client.rows.get(UnitControlRow, page)  # `units.controls` needs two nodes
-            ceilings = {x.unit: x.ceiling for x in controls if x and x.has_ceiling}
+        all_totals = client.units.totals(page)
+        controls = client.rows.get(UnitControlRow, page)  # `units.controls` needs two nodes
+        ceilings = {x.unit: x.ceiling for x in controls if x and x.has_ceiling}
         for unit, totals in zip(page, all_totals, strict=True):
             if totals and not totals.is_deferred:
                 supplies[unit.hex()] = Supply(totals, used[unit], ceilings.get(unit))
     return supplies
 
 
-def _totals_of_old_nodes(
-    client: Client, units: list[UnitId], granted: Mapping[UnitId, int]
-) -> list[UnitTotals | None]:
-    """Reads the issuance accounts, because nodes before 0.8.0 have neither totals nor ceilings."""
-    return [
-        UnitTotals(row.debits_posted, row.credits_posted, granted[row.unit], is_deferred=False)
-        if row
-        else None
-        for row in client.accounts.get_many([*map(issuance_account, units)])
-    ]
-
-
 def find_borrowers(client: Client, known_units: Collection[str]) -> dict[str, str]:
     """Returns each borrower's unit, from all accounts of the known and the first 1,000 units."""
     units = {UnitId(bytes.fromhex(each)) for each in known_units}
-    with suppress(ProtocolError):  # nodes before 0.7.0 do not list their units
-        units.update(each.unit for each in client.orders.powers().units)
+    units.update(each.unit for each in client.orders.powers().units)
     rows = (row for unit in units for row in client.rows(AccountRow, unit=unit))
     return {row.account.hex(): row.unit.hex() for row in rows if row.credit_limit}

@@ -6,8 +6,6 @@ explicit renewal or, once its mandate has expired, to one that repeats its terms
 
 import asyncio
 import logging
-import time
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -24,7 +22,6 @@ from tallystick import (
     MandateId,
     MandateRow,
     Outcome,
-    ProtocolError,
     TallystickError,
     TimestampNs,
 )
@@ -41,9 +38,6 @@ from tallystick_gateway.store.key_scan import KnownMandates, mandate_uses
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _RENEWABLE: Final = {"MANDATE_ENDED", "MANDATE_NOT_FOUND", "EXPIRY_INVALID"}
 _ENDED_MANDATE: Final = slice(8, 24)  # in a MANDATE_END
-# The pause after listing a provider's mandates, which bounds what refused calls can cost.
-_PAUSE_S: Final = 0.1
-_PAUSE_PER_ROW_S: Final = 0.0002
 
 
 def find_renewal(mandate: MandateId, given: Sequence[MandateRow]) -> MandateRow | None:
@@ -93,40 +87,12 @@ async def read_final_row(client: AsyncClient, payee: Payee, old: MandateRow) -> 
     return None
 
 
-class _ReceivedMandates:
-    """A provider's mandates by paying account. Nodes up to 0.9.0 can only list all of them."""
-
-    def __init__(self) -> None:
-        self._ids: dict[AccountId, list[MandateId]] = {}
-        self._listed_at = self._next_at = float("-inf")
-        self._listing: asyncio.Task[None] | None = None
-
-    async def read(
-        self, client: AsyncClient, payee: Payee, account: AccountId, since: float
-    ) -> list[MandateRow]:
-        """Returns at least the mandates that existed at the monotonic time `since`."""
-        # An older node refuses to list by account. All callers then share one full listing.
-        with suppress(ProtocolError):
-            given = client.rows(MandateRow, account=account, signer=payee.signer)
-            return [row async for row in given if row.payee == payee.signer.principal]
-        while self._listed_at < since:
-            await asyncio.sleep(self._next_at - time.monotonic())
-            if self._listing is None or (self._listing.done() and self._listed_at < since):
-                self._listing = asyncio.create_task(self._list(client, payee))
-            await asyncio.shield(self._listing)  # a caller's deadline must not undo the work
-        rows = await client.rows.get(MandateRow, self._ids.get(account, []), signer=payee.signer)
-        return [*filter(None, rows)]
-
-    async def _list(self, client: AsyncClient, payee: Payee) -> None:
-        started_at, pause_s, ids = time.monotonic(), _PAUSE_S, defaultdict(list)
-        try:
-            async for row in client.rows(MandateRow, signer=payee.signer):
-                pause_s += _PAUSE_PER_ROW_S
-                if row.payee == payee.signer.principal:
-                    ids[row.payer_account].append(row.mandate)
-        finally:
-            self._next_at = time.monotonic() + pause_s
-        self._ids, self._listed_at = ids, started_at
+async def received_mandates(
+    client: AsyncClient, payee: Payee, account: AccountId
+) -> list[MandateRow]:
+    """Returns the mandates that a provider has received on a paying account."""
+    given = client.rows(MandateRow, account=account, signer=payee.signer)
+    return [row async for row in given if row.payee == payee.signer.principal]
 
 
 class MandateRenewals:
@@ -138,7 +104,6 @@ class MandateRenewals:
         self._keys = keys
         self._database = database
         self._known = KnownMandates(database.blocking)
-        self._received: defaultdict[AccountId, _ReceivedMandates] = defaultdict(_ReceivedMandates)
         self._searches: WeakKeyDictionary[BaseException, asyncio.Task[Payer]] = WeakKeyDictionary()
 
     async def reserve(
@@ -162,21 +127,18 @@ class MandateRenewals:
     async def _find_renewed_payer(self, payer: Payer, payee: Payee) -> Payer:
         with suppress(TimeoutError, TallystickError):  # then the refusal stands
             async with asyncio.timeout(limits.RESERVE_DEADLINE_S):
-                payer, _ = await self.update(payer, payee, time.monotonic())
+                payer, _ = await self.update(payer, payee)
         return payer
 
-    async def update(
-        self, payer: Payer, payee: Payee, since: float
-    ) -> tuple[Payer, MandateRow | None]:
+    async def update(self, payer: Payer, payee: Payee) -> tuple[Payer, MandateRow | None]:
         """Moves a key whose mandate has ended to its successor, if there is one.
 
-        Returns the payer, and the last known state of the successor or else of the mandate. Those
-        given after the monotonic time `since` may be missed.
+        Returns the payer, and the last known state of the successor or else of the mandate.
         """
         run, known, client = self._database.run, self._known, self._client
         if (first := payer.mandate_to(payee)) is None:
             return payer, None
-        given = await self._received[payee.account].read(client, payee, payer.account, since)
+        given = await received_mandates(client, payee, payer.account)
         mandate = await run(partial(known.latest, first))
         (row,) = await client.rows.get(MandateRow, [mandate], signer=payee.signer)
         if row is None:

@@ -1,7 +1,6 @@
 """Reads from the ledger what a gateway depends on and can expire or run out."""
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from enum import StrEnum, auto
@@ -106,7 +105,7 @@ class ExpiryScan:
 
     async def customer_expiries(self) -> Found:
         """Yields the API keys, and the mandates, SPEND keys and grants that pay for their calls."""
-        keys, run, after, started_at = self._keys, self._database.run, "", time.monotonic()
+        keys, run, after = self._keys, self._database.run, ""
 
         def read(name: str) -> tuple[ApiKey, Payer]:
             return keys.get(name), keys.payer_of(name)
@@ -121,7 +120,7 @@ class ExpiryScan:
                     # Its SPEND key was revoked, or its row is gone or damaged. Its calls say so.
                     with suppress(AccessDenied, ConfigurationError):
                         key, payer = await run(partial(read, name))
-                        async for each in self._api_key_expiries(key, payer, started_at):
+                        async for each in self._api_key_expiries(key, payer):
                             yield each
                     after = name
                     await asyncio.sleep(KEY_PAUSE_S)
@@ -129,7 +128,7 @@ class ExpiryScan:
                 # Other checks report the outage. This check keeps its place.
                 await asyncio.sleep(EVERY_S)
 
-    async def _api_key_expiries(self, key: ApiKey, payer: Payer, since: float) -> Found:
+    async def _api_key_expiries(self, key: ApiKey, payer: Payer) -> Found:
         client, now_ns = self._client, self._client.now_ns()
         if not key.is_valid_at(now_ns):
             return
@@ -137,7 +136,7 @@ class ExpiryScan:
         expiry = Expiry(ends_ns=key.expires_at * 10**9, notice_ns=notice_ns)
         yield ExpiryKind.API_KEY, expiry, ProblemKind.API_KEY_DUE.of(key=key.name)
         for provider in [each for each in self._providers if each.is_selling]:
-            _, row = await self._mandates.update(payer, provider.payee, since)
+            _, row = await self._mandates.update(payer, provider.payee)
             problem = ProblemKind.MANDATE_ENDED.of(key=key.name, provider=provider.name)
             if row is None and payer.mandate_to(provider.payee):
                 yield ExpiryKind.MANDATE, _ENDED, problem

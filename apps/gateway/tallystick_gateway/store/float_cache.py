@@ -18,14 +18,12 @@ class FloatCursor:
     Attributes:
         epoch: The ledger's restore epoch.
         sequence: The sequence number of the last record that is accounted for.
-        timestamp_ns: The same position as a time, for replicas of release 0.5.0.
         debits: The float's posted debits that are accounted for. No later transfer is among them.
         is_verified: Whether the search has reached the end of the history in this epoch.
     """
 
     epoch: int = 0
     sequence: int = 0
-    timestamp_ns: int = 0
     debits: int = 0
     is_verified: bool = False
 
@@ -49,8 +47,7 @@ class FloatCache:
 
     def progress(self) -> FloatCursor:
         for x in self._database.rows(FLOAT_PROGRESS, float_account=self._account):
-            position = x["epoch"], x["sequence"], x["timestamp_ns"]
-            return FloatCursor(*position, int(x["debits"]), x["is_verified"])
+            return FloatCursor(x["epoch"], x["sequence"], int(x["debits"]), x["is_verified"])
         return FloatCursor()
 
     def advance(
@@ -69,7 +66,7 @@ class FloatCache:
             if self.progress() != old:
                 return False
             row = asdict(new) | {"float_account": self._account, "debits": str(new.debits)}
-            self._database.put(change, FLOAT_PROGRESS, [row])
+            self._database.put(change, FLOAT_PROGRESS, [row | {"timestamp_ns": 0}])
             self._replace(change, old.sequence, _NEVER if is_last else new.sequence, transfers)
             for credit in lost:
                 Payments(self._database).reopen(change, credit)

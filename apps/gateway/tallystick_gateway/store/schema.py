@@ -292,7 +292,7 @@ UNCHARGED_CALLS: Final = Table(
     Column("model", Text),
     Column("reason", Text, nullable=False),
 )
-# How far `float_transfers` is complete: see `float_cache.FloatCursor`.
+# How far `float_transfers` is complete: see `float_cache.FloatCursor`. `timestamp_ns` is unused.
 FLOAT_PROGRESS: Final = _define_bound_table(
     "float_progress",
     Column("float_account", Text, primary_key=True),

@@ -345,7 +345,7 @@ class Debits:
         Where the look-up does not reach, this searches the customer's transfers: the recent ones,
         those since the debit was recorded, and those that a restore of the database has skipped.
         """
-        found = await transfers.look_up(self._client, debit.key, owner)
+        found = await self._client.payments.find(debit.key, signer=owner)
         if found and (amount := _amount_of(debit, found.record)):
             return _Moved(found.sequence, amount)
         if found or is_used:
@@ -355,7 +355,7 @@ class Debits:
             periods = await to_thread(audit_log.lost_periods, self._database)
             searches += [_transfers_between(*each) for each in periods]
         for wanted in searches:
-            if found is not None and found.complete_since_ns <= wanted.since_ns:
+            if found.complete_since_ns <= wanted.since_ns:
                 continue
             if moved := await self._search(debit, debit.account, wanted, owner):
                 return moved

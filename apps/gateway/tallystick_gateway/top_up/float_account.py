@@ -34,7 +34,7 @@ from tallystick_gateway.store.codes import CODE_SOURCE, RedemptionCodes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, FloatCursor
 from tallystick_gateway.store.payments import Credit, Payments, require_amount
-from tallystick_gateway.top_up.transfers import HISTORY_DEADLINE_S, TRANSFERS, look_up
+from tallystick_gateway.top_up.transfers import HISTORY_DEADLINE_S, TRANSFERS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 
@@ -112,9 +112,9 @@ class FloatHistory:
 
     async def find(self, credit: Credit) -> Credit | None:
         """Returns the payment as the ledger has committed it, or None."""
-        found = await look_up(self._client, credit.key, self._signer())
-        sent = found.record if found else None
-        if found and isinstance(sent, Transfer) and sent.debit_account == self._account:
+        found = await self._client.payments.find(credit.key, signer=self._signer())
+        sent = found.record
+        if isinstance(sent, Transfer) and sent.debit_account == self._account:
             paid = replace(credit, account=sent.credit_account, amount=sent.amount)
             return replace(paid, sequence=found.sequence, float_account=self._account.hex())
         await self.catch_up()
@@ -189,7 +189,7 @@ class FloatHistory:
             return _HistoryPage(_rewind(old, paid, restore), [], is_last=False)
         status = await self._client.status(linearizable=True)
         debits, time_ns = (await self.row()).debits_posted, status.log_time_ns - 1
-        end = FloatCursor(old.epoch, status.next_sequence - 1, time_ns, debits, is_verified=True)
+        end = FloatCursor(old.epoch, status.next_sequence - 1, debits, is_verified=True)
         if starts_over or debits < old.debits or end.sequence < old.sequence:
             start = FloatCursor(restore.epoch if restore else old.epoch)
             await self._read_page(start, end)  # keeps the progress if the archive is unreachable
@@ -211,19 +211,18 @@ class FloatHistory:
             signer=self._signer(),
             deadline_s=HISTORY_DEADLINE_S,
         )
-        transfers, debits, time_ns = [], old.debits, old.timestamp_ns
+        transfers, debits = [], old.debits
         for each in page.records:
-            time_ns = each.timestamp_ns
             if isinstance(sent := each.record, Transfer) and sent.debit_account == self._account:
                 debits += sent.amount
                 if sent.unique:
                     values = sent.reference, sent.credit_account, sent.amount
-                    transfers.append(self._to_cached_transfer(*values, each.sequence, time_ns))
+                    position = each.sequence, each.timestamp_ns
+                    transfers.append(self._to_cached_transfer(*values, *position))
         if is_last := not page.has_more:
             debits = max(debits, end.debits)  # the rest were not transfers, or preceded a rewind
-            time_ns = max(time_ns, end.timestamp_ns)
         sequence = page.cursor.next_sequence - 1
-        new = FloatCursor(old.epoch, sequence, time_ns, debits, old.is_verified or is_last)
+        new = FloatCursor(old.epoch, sequence, debits, old.is_verified or is_last)
         return _HistoryPage(new, transfers, is_last)
 
     def _to_cached_transfer(

@@ -1,17 +1,14 @@
 """Asks the ledger what became of a credit's or a debit's transfer."""
 
-from contextlib import suppress
 from typing import Final
 
 from tallystick import (
     ArchiveUnavailable,
     AsyncClient,
     HistoryFilter,
-    KeyLookup,
     Kind,
     Outcome,
     Presence,
-    ProtocolError,
     Receipt,
     Signer,
     Stored,
@@ -26,13 +23,6 @@ HISTORY_DEADLINE_S: Final = 8  # well within a request's timeout, so that the ca
 NEEDS_ARCHIVE: Final = (
     "the check against duplicates needs old history, and the ledger's archive is unreachable"
 )
-
-
-async def look_up(client: AsyncClient, key: int, signer: Signer) -> KeyLookup | None:
-    """Looks up an idempotency key. Returns None if the nodes are too old for that."""
-    with suppress(ProtocolError):
-        return await client.payments.find(key, signer=signer)
-    return None
 
 
 async def outcome(

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from tallystick.base.blocking_calls import blocking
 from tallystick.base.rate_card_reader import quote_as_card
-from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
+from tallystick.errors import AccessDenied, InvalidArgument
 from tallystick.off_ledger.quotes import Quote
 from tallystick.prices import STANDARD, Usage, parse_usage
 from tallystick.prices.meters import BY_LABEL
@@ -92,9 +92,9 @@ class MeteredUsage:
 
         Prices and the mandate may have changed since that charge. Without this lookup, a repeat
         would be reported as a different request, with the advice to use a new key, which would
-        charge twice. The result is also None if the lookup is denied or not supported.
+        charge twice. The result is also None if the lookup is denied.
         """
-        with suppress(AccessDenied, ProtocolError):  # the ledger still refuses a used key
+        with suppress(AccessDenied):  # the ledger still refuses a used key
             found = self.opened.client.payments.find(idempotency_key, Kind.METER)
             record = found.record
             if isinstance(record, Meter) and found.receipt is not None and self._matches(record):

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -17,13 +17,8 @@ from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import format_instant
 from tallystick_cli.commands.receipt.comparison import compare_receipts
 from tallystick_cli.commands.receipt.labels import ProvedLabels, proved_labels
-from tallystick_cli.commands.receipt.model_name_cache import (
-    NamedUsage,
-    cached_usage,
-    look_up_usage,
-    proved_usage,
-)
 from tallystick_cli.commands.receipt.trusted_ledgers import TrustedLedgers
+from tallystick_cli.commands.receipt.usage import NamedUsage, describe_with_prices, named_usage
 from tallystick_cli.support.membership_file_matching import files_for_ledger, origin_in_restored
 from tallystick_cli.support.options import JsonOption, Options, ProfileOption
 from tallystick_cli.support.output import CommandFailed, Report, json_amounts, json_fields
@@ -103,8 +98,10 @@ def receipt(
                 found = opened.client.proofs.labeled(found, account_id, quorum=quorum)
             except ConnectionFailed as error:
                 warning = f"{error.details} {error.advice} The receipt is valid without them."
-            origin = Checkpoint.parse(found.checkpoint.text).origin
-            usage = try_read(partial(look_up_usage, opened, account_id, found, origin), None)
+            proved = proved_labels(found, history, quorum)
+            if usage := named_usage(found, proved.labels if proved else None):
+                priced = partial(describe_with_prices, opened, account_id, found)
+                usage = replace(usage, text=try_read(priced, usage.text))
     if found is None or phrase is None:
         raise CommandFailed(
             f"Record {sequence} not found in the history of {account}, or not visible to this key.",
@@ -165,14 +162,14 @@ def verify(
         [(each, origin) for each, (_, origin) in zip(files, read, strict=True)]
     )
     among, checked, restorations = [*ledgers, *trusted.given], [], list[Restoration]()
-    for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
+    for path, (found, _), ledger in zip(files, read, ledgers, strict=True):
         history = trusted.history(ledger, among, members)
         endorsement, proved, history = _verify_signatures(path, found, history, quorum)
         for decisions in files_for_ledger(ledger, among, restored, origin_in_restored):
             restorations += _require_not_discarded(found, decisions, history)
-        names, usage = trusted.names(ledger), cached_usage(trusted.directory, found, origin)
+        names, usage = trusted.names(ledger), named_usage(found, proved.labels if proved else None)
         if proved is not None:
-            names, usage = names.with_labels(proved.labels), proved_usage(proved.labels, found)
+            names = names.with_labels(proved.labels)
         name = trusted.name(ledger)
         checked.append(
             _VerifiedReceipt(path, found, endorsement, history, name, names, usage, proved)

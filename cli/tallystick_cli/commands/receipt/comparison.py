@@ -69,13 +69,10 @@ def compare_receipts(
         return Comparison("restored", summary)
     compared = trees if len(receipts) == 1 else trees[: len(receipts)]
     if len(compared) == 1 or not forks.are_of_one_log(compared, trees):
-        requests = [*_requests_for(compared)]
         advice = [
             f"Save the response to the gateway's GET {each}, and pass it with --consistency."
-            for each in requests
+            for each in _requests_for(compared)
         ]
-        if any("," in each for each in requests):
-            advice.append("A gateway before 0.8.0 needs one request for each size in from.")
         summary = " ".join(["Cannot compare the logs.", *problems, *advice])
         return Comparison("unknown", summary)
     return Comparison("consistent", " ".join(["They are from one log.", *problems]))

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from tallystick.texts.amounts import format_amount
-from tallystick_cli.commands.receipt.model_name_cache import proved_usage
+from tallystick_cli.commands.receipt.usage import named_usage
 from tallystick_cli.support.record_descriptions import call_price, partial_capture
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.labels import Bundle, Labels
@@ -24,7 +24,7 @@ class ProvedLabels:
 
     def facts(self, receipt: SignedReceipt) -> list[tuple[str, str]]:
         """Describes a charge. The amount is what moved on the account, without others' grants."""
-        labels, usage = self.labels, proved_usage(self.labels, receipt)
+        labels, usage = self.labels, named_usage(receipt, self.labels)
         if usage is None or not receipt.outcome.is_ok:
             return []
         paid = [x for x in receipt.decoded_effects() if x.cause in {Cause.CAPTURE, Cause.METER}]

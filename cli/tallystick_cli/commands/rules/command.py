@@ -1,7 +1,7 @@
 """`tallystick rules`: shows and changes the ledger's rules and settings."""
 
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -27,12 +27,6 @@ from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_OPERATORS
 from tallystick_ledger.records import Approval, Quorum, ReferenceWindow, Scope
 from tallystick_ledger.time_zones import DAY_NS
-
-_NEEDS_NEW_RELEASE: Final = (
-    "After this upgrade, `backup`, `audit`, `restore` and every program that reads the history of "
-    "the whole ledger need release 0.8.0 or later. Upgrade them first. Older SDKs and gateways "
-    "still pay, and read and watch accounts."
-)
 
 app = typer.Typer(no_args_is_help=True, help="Show or upgrade the ledger's rules version.")
 
@@ -199,7 +193,7 @@ def _review_upgrade(opened: Session, version: int) -> Powers:
         f"`tallystick proposal withdraw {each.number}`."
         for each in client.orders()
     )
-    review(providers, [], [_NEEDS_NEW_RELEASE, *pending])
+    review(providers, [], [*pending])
     return powers
 
 

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator
 
-from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, TallystickError
+from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.renewals import expiries
 from tallystick_cli.support import keyring
 from tallystick_cli.support.session import Session
@@ -15,8 +15,8 @@ def renewals_due(opened: Session) -> Iterator[str]:
     now_ns = time.time_ns()
     try:
         yield from filter(None, (each.problem(now_ns) for each in _read(opened, now_ns)))
-    except (AccessDenied, ConfigurationError, ProtocolError):
-        pass  # there is no key, it may read only zones, or the node's release lacks the read
+    except (AccessDenied, ConfigurationError):
+        pass  # there is no key, or it may read only zones
     except TallystickError as error:
         yield f"Expiries could not be checked: {error.details}"
 

@@ -1,8 +1,8 @@
 """Collects the state of all nodes for `tallystick status`, and finds what needs a person.
 
-A voter counts toward the quorum if it passes its readiness check. Nodes of earlier releases have no
-such check, so they must serve a linearizable read instead. A voter that this client cannot reach,
-for example behind a load balancer, counts if a ready leader is replicating its log to it.
+A voter counts toward the quorum if it passes its readiness check. If that request fails, it must
+serve a linearizable read instead. A voter that this client cannot reach, for example behind a load
+balancer, counts if a ready leader is replicating its log to it.
 
 Nodes of different restore epochs are different ledgers, so only those of one epoch are counted.
 """
@@ -17,7 +17,7 @@ from itertools import combinations
 from typing import Final
 
 from tallystick.client import Client
-from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, TallystickError
+from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.limits import SUPPORTED_ROUND_TRIP_S
 from tallystick.reading.node_health import HealthDetails, NodeHealth
 from tallystick.reading.node_status import NodeStatus
@@ -32,8 +32,6 @@ DAY_S: Final = 86_400
 _DEADLINE_S: Final = 5.0
 # A digest takes seconds for each gigabyte of state, and a node rests between two digests.
 _DIGEST_DEADLINE_S: Final = 900.0
-# The releases whose nodes do not report their health.
-_WITHOUT_HEALTH: Final = ("0.1.", "0.2.", "0.3.")
 # The same thresholds as in deploy/prometheus/alerts.yml.
 _MAX_LAG_ENTRIES: Final = 1_000
 MIN_CERTIFICATE_S: Final = 60 * DAY_S
@@ -51,7 +49,7 @@ class Probe:
         address: The `host:port` that was queried.
         status: The node's status, or None if the request failed with `error`.
         error: The error of the status request.
-        health: None if the node's release does not report its health, or the request failed.
+        health: None if the request failed.
         not_ready: Why the node does not take part in the ledger, or empty if it does.
         unchecked: Why a node that has details did not return them.
         epoch: The node's restore epoch, if it is known.
@@ -143,8 +141,7 @@ def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
             health = client.health(address, deadline_s=_DEADLINE_S)
         return replace(found, health=health, not_ready=health.not_ready)
     except TallystickError as error:
-        is_old = isinstance(error, ProtocolError) and status.version.startswith(_WITHOUT_HEALTH)
-        found = replace(found, unchecked="" if is_old else error.details.rstrip("."))
+        found = replace(found, unchecked=error.details.rstrip("."))
     try:
         client.status(address, linearizable=True, deadline_s=_DEADLINE_S)
     except TallystickError:
@@ -258,8 +255,7 @@ class ClusterHealth:
         reasons = {}
         for raft_id in sorted(self._members - self.details.keys()):
             probe = self._probes.get(raft_id)
-            is_old = "not supported by the release"
-            reasons[raft_id] = (probe.unchecked or is_old) if probe else self._why_missing(raft_id)
+            reasons[raft_id] = probe.unchecked if probe else self._why_missing(raft_id)
         return reasons
 
     def _why_missing(self, raft_id: int) -> str:

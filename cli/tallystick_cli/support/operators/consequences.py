@@ -68,7 +68,7 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
     warnings += minority_warnings(count, quorum, len(powers.operators))
     warnings += [successor_warning(x.successor) for x in records if isinstance(x, Issuer)]
     warnings += _lower_caps(providers, records)
-    warnings += _genesis_warnings(providers, before, after, quorum)
+    warnings += _genesis_warnings(providers, before, after)
     warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
     for key in sorted(after.keys() - before.keys()):
         is_new = after[key] not in powers.operators
@@ -99,7 +99,7 @@ def successor_warning(successor: PrincipalId) -> str:
 def _lower_caps(providers: Providers, records: _Records) -> Iterator[str]:
     for cap in (each.cap for each in records if isinstance(each, ReferenceWindow)):
         quotas = try_read(providers.opened.client.principals.quotas, None)
-        in_force = quotas.idempotency_keys.limit if quotas else 0  # older nodes do not report it
+        in_force = quotas.idempotency_keys.limit if quotas else 0
         if cap < in_force:
             yield (
                 f"This lowers the cap on idempotency keys from {in_force:,} to {cap:,} at once. A "
@@ -123,14 +123,9 @@ def _apply(records: _Records, votes: _Votes, quorum: int) -> tuple[_Votes, int]:
     return after, quorum
 
 
-def _genesis_warnings(
-    providers: Providers,
-    before: _Votes,
-    after: _Votes,
-    quorum: int,
-) -> Iterator[str]:
-    opened, powers = providers.opened, providers.powers
-    if (genesis := opened.client.genesis) is None or powers is None:
+def _genesis_warnings(providers: Providers, before: _Votes, after: _Votes) -> Iterator[str]:
+    opened = providers.opened
+    if (genesis := opened.client.genesis) is None:
         return
     had, has = ({*genesis.operators} & each.keys() for each in (before, after))
     still_needed = had - has if had - has and providers.rules_in_force().version < THIRD else ()
@@ -139,12 +134,6 @@ def _genesis_warnings(
             f"The key {key_name(opened.directory, key)} is in the genesis. An upgrade of the rules "
             f"needs {genesis.operator_quorum} of the {len(genesis.operators)} genesis keys even "
             "after their revocation, so its owner must keep it."
-        )
-    needed_before, needed = (max(genesis.operator_quorum, x) for x in (powers.quorum, quorum))
-    if len(had) >= needed_before and len(has) < needed:
-        yield (
-            "The remaining genesis keys cannot restore a backup. The operators in office can, but "
-            "only if all nodes, and all programs that follow restores, have release 0.7.0 or later."
         )
 
 

@@ -100,7 +100,7 @@ CONSOLE_CHARGES: Final = f"""
 {_CHARGES_BY_CUSTOMER}
 CREATE INDEX charge_by_hold ON charge (account, substr(hold, 1, 4)) WHERE hold != x'';
 """
-# `sponsored` is unused, but the console of 0.9.0 cannot write its file without it.
+# `sponsored` is unused, but part of the stored layouts.
 SLIM_TABLES: Final = """
 CREATE TABLE id (number INTEGER PRIMARY KEY, value UNIQUE);
 CREATE TABLE resume_point (account, resume_ns, columns, next_ns);

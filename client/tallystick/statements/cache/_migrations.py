@@ -3,9 +3,9 @@
     4 or 8 to FULL     `upgrade_full_file`, which empties a full file of any other old version
     FULL to CONSOLE    `convert_to_slim`, because early consoles kept a full file
     9 to BILLS         `convert_for_bills`
+    FULL               `drop_fence`, before any booking
 
-A process of the earlier release may still have the file open. It must then either write correctly,
-or fail. New files need none of this: `_layouts` creates them directly.
+New files need none of this: `_layouts` creates them directly.
 """
 
 import sqlite3
@@ -43,13 +43,6 @@ WHERE true ON CONFLICT (account, origin)
 DO UPDATE SET lines = excluded.lines, is_over = excluded.is_over;
 DROP TABLE counted
 """
-# A process of an earlier release that still has a migrated file open would book returned transfers
-# as refunds of charges. It lacks this function, so each of its bookings fails and is rolled back.
-FENCE_FUNCTION: Final = "needs_tallystick_0_10"
-_CREATE_FENCE: Final = f"""
-CREATE TRIGGER IF NOT EXISTS fence BEFORE UPDATE OF resume_ns ON account
-BEGIN SELECT {FENCE_FUNCTION}(); END
-"""
 # Earlier releases made the account that paid a hold's claim its counterparty.
 _CORRECT_COUNTERPARTIES: Final = """
 UPDATE origin SET counterparty = payer
@@ -58,9 +51,7 @@ WHERE side = 'credit' AND payer NOT IN (x'', account, counterparty)
 _IDS: Final = ("account", "side", "counterparty", "customer", "model", "end_user")
 _NUMBER: Final = {x: f"(SELECT number FROM id WHERE value = x.{x})" for x in _IDS}  # noqa: S608
 _OF_CHARGE: Final = "account = x.account AND timestamp_ns = x.start_ns"
-# The console of 0.9.0 cannot write its file with the fence.
 _CONVERT_TO_SLIM: Final = f"""
-DROP TRIGGER IF EXISTS fence;
 ALTER TABLE meta ADD COLUMN zone TEXT NOT NULL DEFAULT '';
 ALTER TABLE account ADD COLUMN postings_from_ns INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE account ADD COLUMN charges_from_ns INTEGER NOT NULL DEFAULT 0;
@@ -86,7 +77,6 @@ INSERT INTO charge SELECT {_NUMBER["account"]}, sequence, line, start_ns, {_NUMB
 DROP TABLE full_charge;
 UPDATE meta SET version = {_layouts.CONSOLE.version};
 """  # noqa: S608 - constants
-# The new names make a process of the previous schema fail, if it still has the file open.
 _CONVERT_FOR_BILLS: Final = f"""
 PRAGMA secure_delete = FAST;
 DROP INDEX charge_by_hold;
@@ -129,9 +119,20 @@ def upgrade_full_file(
         _layouts.FULL.create(db, ledger_id)
     if version <= LAST_OLD_VERSION:
         db.execute("UPDATE meta SET version = ?", (_layouts.FULL.version,))
-        db.execute(_CREATE_FENCE)  # makes bookings fail in an earlier release that is still running
     for account in stored.accounts():
         _corrections.rebook(Tables(db, account))
+
+
+def has_fence(db: sqlite3.Connection) -> bool:
+    """Whether a release from 0.10.0 to 0.12.0 has upgraded the file, and left its trigger `fence`.
+
+    The trigger calls a function that no longer exists, so it would make every booking fail.
+    """
+    return db.execute("SELECT 1 FROM sqlite_master WHERE name = 'fence'").fetchone() is not None
+
+
+def drop_fence(db: sqlite3.Connection) -> None:
+    db.execute("DROP TRIGGER IF EXISTS fence")
 
 
 def convert_to_slim(db: sqlite3.Connection, *, is_for_bills: bool) -> None:

@@ -49,11 +49,11 @@ _MAX_INTEGER: Final = 2**63 - 1
 _BUSY_S: Final = 120  # long enough for another process to migrate a large file
 _BUSY_RETRY: Final = timedelta(milliseconds=10)
 # In WAL mode, NORMAL can lose the last pages in a power failure, and they are then read again.
-# The page count is SQLite's maximum, which gives 17.6 TB. The fence needs a trusted schema.
+# The page count is SQLite's maximum, which gives 17.6 TB.
 _PRAGMAS: Final = """
 PRAGMA synchronous = NORMAL; PRAGMA temp_store = MEMORY;
 PRAGMA wal_autocheckpoint = 16384; PRAGMA journal_size_limit = 67108864;
-PRAGMA max_page_count = 4294967294; PRAGMA trusted_schema = ON;
+PRAGMA max_page_count = 4294967294;
 """
 _BOOKING_CACHE: Final = "PRAGMA cache_size = -16384"  # in KiB; readers keep the default of 2 MB
 _AMOUNT_BYTES: Final = 16
@@ -128,15 +128,17 @@ class Projection:
                 Path(path).touch(mode=0o600)
             self._db = sqlite3.connect(path, timeout=_BUSY_S, isolation_level=None)
             self._db.executescript(_PRAGMAS)
-            self._db.create_function(_migrations.FENCE_FUNCTION, 0, lambda: None)
             with self.snapshot():
-                version = self._schema_version()
+                version, has_fence = self._schema_version(), _migrations.has_fence(self._db)
             self._enable_wal()
+            if has_fence:
+                with self._transaction():
+                    _migrations.drop_fence(self._db)
             if version <= _migrations.LAST_OLD_VERSION:
                 with self._transaction():
                     self._upgrade()
             elif version == _layouts.CONSOLE.version:
-                # A console of 0.9.0 may have written it. The gateway's lock keeps it out by now.
+                # Release 0.9.0 stored its slim files with the same version.
                 self._rebook_returned_transfers()
         except (sqlite3.Error, OSError) as error:
             raise ConfigurationError(f"Failed to open {path}: {error}.") from error

@@ -14,8 +14,6 @@ from tests.apps.console.browsing import text_of
 from tests.apps.gateway.processes import TALLYSTICK
 from tests.cli.commands.command_line import run
 
-from tallystick.errors import ProtocolError
-from tallystick.resources.units import Units
 from tallystick_cli.support.options import session
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.manage import start_all, stop_nodes
@@ -132,7 +130,7 @@ def test_totals_resume_incrementally_and_detect_tampering(say, tmp_path):
         assert [each.agrees for each in (*figures.money, *figures.subsidies)] == [False, False]
 
 
-def test_credit_is_counted_as_by_provider_list(say, tmp_path, monkeypatch):
+def test_credit_is_counted_as_by_provider_list(say, tmp_path):
     """Nothing is ever issued in EUR."""
     path = tmp_path / "totals"
 
@@ -160,13 +158,6 @@ def test_credit_is_counted_as_by_provider_list(say, tmp_path, monkeypatch):
     del saved["borrowers"]  # as 0.8.0 saved them
     path.write_text(json.dumps(saved))
     assert supplies() == found
-
-    async def of_old_nodes(*_, **__):
-        raise ProtocolError("The node cannot report a unit's totals.")
-
-    with monkeypatch.context() as patch:
-        patch.setattr(Units, "totals", of_old_nodes)
-        assert supplies() == found
 
     for line in ("unit new GBP --issuer city", "rules upgrade", "unit ceiling 0 GBP"):
         say(line)

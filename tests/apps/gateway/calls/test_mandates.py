@@ -2,10 +2,9 @@
 
 import json
 import logging
-import time
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, MagicMock, Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from tests.apps.gateway.prepared_database import copy_empty_database
@@ -13,7 +12,6 @@ from tests.apps.gateway.prepared_database import copy_empty_database
 from tallystick import (
     Code,
     ConfigurationError,
-    ConnectionFailed,
     Kind,
     MandateRow,
     ProtocolError,
@@ -27,9 +25,9 @@ from tallystick_gateway import ApiKeys
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.calls.mandates import (
     MandateRenewals,
-    _ReceivedMandates,
     find_renewal,
     find_repeat,
+    received_mandates,
 )
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind
@@ -144,34 +142,21 @@ def test_a_provider_with_a_control_character_in_a_model_is_refused(control, tmp_
         ProviderStore(ApiKeys(tmp_path).database).add(file)
 
 
-@pytest.mark.parametrize("is_old_node", [False, True])
-async def test_all_mandates_are_listed_only_if_the_node_cannot_search(is_old_node):
-    given, asked = [mandate(1), mandate(2, payer_account=b"a" * 16)], []
+async def test_only_the_mandates_that_the_provider_has_received_are_listed():
+    own, others = mandate(1), mandate(2, payee=b"o" * 16)
 
-    async def rows(_, account=None, **__):
-        asked.append(account)
-        if account and is_old_node:
-            raise ProtocolError("no such list")
-        for row in given:
-            if account in {None, row.payer_account}:
-                yield row
+    async def rows(_, account, **__):
+        assert account == b"a" * 16
+        for row in (own, others):
+            yield row
 
-    async def get(_, ids, **__):
-        return [row for row in given if row.mandate in ids]
-
-    rows.get, payee = get, SimpleNamespace(signer=SimpleNamespace(principal=bytes(16)))
-    received, client = _ReceivedMandates(), SimpleNamespace(rows=rows)
-    for number in (3, 4):
-        given.append(mandate(number, payer_account=b"a" * 16))
-        found = await received.read(client, payee, b"a" * 16, time.monotonic())
-        assert (found, None in asked) == (given[1:], is_old_node)
+    assert await received_mandates(SimpleNamespace(rows=rows), PAYEE, b"a" * 16) == [own]
 
 
-async def test_a_failed_listing_fails_the_read():
-    answers = ProtocolError("no such list"), ConnectionFailed("It is down."), MagicMock()
-    client = Mock(rows=Mock(side_effect=answers, get=AsyncMock(return_value=[])))
-    with pytest.raises(ConnectionFailed):
-        await _ReceivedMandates().read(client, Mock(), b"a" * 16, time.monotonic())
+async def test_a_rejected_listing_fails_the_read():
+    client = Mock(rows=Mock(side_effect=ProtocolError("no such list")))
+    with pytest.raises(ProtocolError):
+        await received_mandates(client, PAYEE, b"a" * 16)
 
 
 END_NS = 10 * DAY_NS
@@ -213,7 +198,7 @@ class Ledger:
     async def update(self, states, name="ann"):
         """Shows the gateway the mandates at each time. Returns the key's mandate and its row."""
         for self.time_ns, self.given in states.items():
-            payer, row = await self.renewals.update(self.keys.payer_of(name), PAYEE, 0)
+            payer, row = await self.renewals.update(self.keys.payer_of(name), PAYEE)
         assert payer == self.keys.payer_of(name)
         return payer.mandate[0], row
 

@@ -11,7 +11,7 @@ from tests.apps.gateway.top_up.conftest import FLOAT, USD, TopUpShop, on_both
 from tests.campaign.operator_actions import run
 from tests.client.memory_ledger import also_in_memory
 
-from tallystick import AsyncClient, LimitOf, ProtocolError, Stored, Transfer, reference_number
+from tallystick import AsyncClient, LimitOf, Stored, Transfer, reference_number
 from tallystick.profile import load_signer
 from tallystick_gateway import Gateway
 from tallystick_gateway.problems.errors import DebitPending, Rejected
@@ -91,23 +91,14 @@ async def test_a_gateway_completes_interrupted_debits(shop: TopUpShop, monkeypat
 
 @pytest.mark.cluster
 @pytest.mark.extended
-@pytest.mark.parametrize("case", ["old nodes", "long ago"])
-async def test_a_restored_database_reports_what_was_moved(
-    shop: TopUpShop, tmp_path, monkeypatch, case
-):
-    async def unknown_rpc(*_, **__):
-        raise ProtocolError("UNIMPLEMENTED")
-
+async def test_a_restored_database_reports_what_was_moved(shop: TopUpShop, tmp_path, monkeypatch):
     team = await shop.team("acme", 10)
     maintenance.back_up(shop.database, tmp_path / "backup")
     await shop.customers.withdraw(team, CHARGEBACK, "dp_1", 100)
     await shop.top_ups.credit("bank", "later", team.id, 500)
     await shop.forget_keys()
-    if case == "old nodes":
-        monkeypatch.setattr(type(shop.client.payments), "find", unknown_rpc)
-    else:
-        monkeypatch.setattr(debit_service, "_RECENT_S", 0)
-        monkeypatch.setattr(debit_service, "_CLOCK_MARGIN_S", 0)
+    monkeypatch.setattr(debit_service, "_RECENT_S", 0)
+    monkeypatch.setattr(debit_service, "_CLOCK_MARGIN_S", 0)
     with closing(Database(tmp_path / "restored")) as database:
         maintenance.restore(database, tmp_path / "backup")
         shop = replace(shop, database=database)

@@ -63,7 +63,7 @@ def without_rotations(member: Member, live: SigningKey) -> Member:
 
 def on_chain(member: Member, chain: tuple[str, ...], ledger: LedgerRows) -> Member:
     """Returns a member whose budget is on a key of the chain that really pays."""
-    if not chain:  # a node of an earlier release does not reveal it
+    if not chain:  # only an active key can read its chain
         return member
     if member.first_key in chain[1:]:
         return replace(member, anchor_key=anchor_of(member, ledger) or member.first_key)
@@ -81,7 +81,7 @@ def is_anchored(member: Member, ledger: LedgerRows) -> bool:
     """Whether a member's active key is delegated under the key that has its budget."""
     if chain := ledger.chains.get(member.id):
         return member.first_key in chain[1:]
-    return ledger.is_active(member.anchor_key)  # a node of an earlier release reveals no chain
+    return ledger.is_active(member.anchor_key)  # the key was not active when chains were read
 
 
 def has_revoked_anchor(member: Member, ledger: LedgerRows) -> bool:
