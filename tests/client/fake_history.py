@@ -10,6 +10,8 @@ from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
+import grpc
+
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.governance import restore
@@ -23,15 +25,15 @@ from tallystick_node.limits import DEFAULT_PAGE_RECORDS
 from tallystick_node.reading.history_pages import HistoryQuery, Page
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
-from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse, KeyedRecord
+from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse
 
 if TYPE_CHECKING:
-    import grpc
     from tests.client.fake_node import Committed, FakeLedger
 
 # As in ListRecordsResponse.records. The result and the record's head follow the signer.
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
 _TOKEN: Final = struct.Struct("<xQ16x")
+_IDEMPOTENCY: Final = "tallystick.v1.Idempotency"
 _HOLD: Final = Release.LAYOUT.slice_of("hold")
 _CODE: Final = slice(80, 82)
 _KIND: Final = slice(96, 98)
@@ -70,6 +72,9 @@ class FakeHistory:
             "GetCheckpoint": authenticator.unary(
                 path + "GetCheckpoint", pb.GetCheckpointRequest, self.checkpoint
             ),
+            "GetMembers": authenticator.unary(
+                path + "GetMembers", pb.GetMembersRequest, self.members
+            ),
         }
 
     async def list_records(
@@ -101,6 +106,10 @@ class FakeHistory:
         """Reports only the restore decisions."""
         decisions = restore.encode_all(self._ledger.decisions)
         return pb.GetCheckpointResponse(restorations=decisions.encode())
+
+    async def members(self, *_: object) -> pb.GetMembersResponse:
+        """Says that the membership has never changed."""
+        return pb.GetMembersResponse()
 
     async def merged_page(
         self, queries: Sequence[HistoryQuery], low: int, high: int, limit: int, _party: bytes
@@ -176,24 +185,28 @@ class FakeHistory:
         return object_id(ledger_id, PrincipalId(principal or b""), header.envelope_id, index)
 
 
-def find_records(ledger: "FakeLedger", encoded: bytes) -> FindRecordsResponse:
-    """Responds to a lookup by idempotency key, like a node that has retained every key."""
-    request, used = FindRecordsRequest.FromString(encoded), {}
-    for entry in ledger.log:
-        envelope = Envelope.parse(entry.envelope)
-        for head in envelope.heads():
-            is_wanted = (entry.outcome.principal, head.kind >> 8) == (
-                request.principal,
-                request.group,
-            )
-            is_ok = is_wanted and entry.outcome.results[head.index].code is Code.OK
-            if is_ok and getattr(record := decode(head.data), "unique", False):
-                used[record.reference.to_bytes(ID_BYTES, "little")] = KeyedRecord(
-                    sequence=entry.first_sequence + head.index,
-                    timestamp_ns=entry.timestamp_ns + head.index,
-                    index=head.index,
-                    envelope_id=envelope.header.envelope_id,
-                    record=bytes(head.data),
-                )
-    keys = struct.iter_unpack("16s", request.idempotency_keys)
-    return FindRecordsResponse(records=[used.get(key, KeyedRecord()) for (key,) in keys])
+def find_records(ledger: "FakeLedger", request: FindRecordsRequest) -> FindRecordsResponse:
+    """Responds to a lookup of the idempotency keys that the ledger retains."""
+    window_ns = ledger.state.reference_retention().window_ns
+    response = FindRecordsResponse(complete_since_ns=max(0, ledger.clock() - window_ns))
+    for (key,) in struct.iter_unpack("16s", request.idempotency_keys):
+        number, found = int.from_bytes(key, "little"), response.records.add()
+        if row := ledger.state.references.find((request.principal, request.group, number)):
+            entry = ledger.find_record(row.sequence_number)
+            envelope = Envelope.parse(entry.envelope)
+            found.sequence, found.timestamp_ns = row.sequence_number, row.timestamp_ns
+            found.index = found.sequence - entry.first_sequence
+            found.envelope_id = envelope.header.envelope_id
+            found.record = bytes(envelope.record_with_conts(found.index))
+    return response
+
+
+def idempotency_service(
+    ledger: "FakeLedger", authenticator: Authenticator
+) -> grpc.GenericRpcHandler:
+    async def find(request: FindRecordsRequest, caller: Caller, _: object) -> FindRecordsResponse:
+        access.require_envelope_reader(caller.reader(), request.principal)
+        return find_records(ledger, request)
+
+    handler = authenticator.unary(f"/{_IDEMPOTENCY}/FindRecords", FindRecordsRequest, find)
+    return grpc.method_handlers_generic_handler(_IDEMPOTENCY, {"FindRecords": handler})

@@ -19,7 +19,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 from tests.client.fake_changes import FakeChanges
-from tests.client.fake_history import FakeHistory
+from tests.client.fake_history import FakeHistory, idempotency_service
 from tests.client.fake_market import FakeMarket
 from tests.client.fake_monitoring import monitoring_service
 from tests.client.fake_netting import netting_of
@@ -374,9 +374,13 @@ class FakeNode:
             await self.arrived.wait()
 
     def _handler(self) -> grpc.GenericRpcHandler:
-        changes = FakeChanges(self.cluster.ledger, self._authenticator(), self._before_read)
-        monitoring = monitoring_service(self.cluster.ledger, self._authenticator())
-        return _Services(self._ledger_service(), changes, monitoring)
+        ledger, authenticator = self.cluster.ledger, self._authenticator()
+        return _Services(
+            self._ledger_service(),
+            FakeChanges(ledger, authenticator, self._before_read),
+            idempotency_service(ledger, authenticator),
+            monitoring_service(ledger, authenticator),
+        )
 
     def _ledger_service(self) -> grpc.GenericRpcHandler:
         return grpc.method_handlers_generic_handler(

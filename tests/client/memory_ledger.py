@@ -27,7 +27,7 @@ from tallystick_ledger.governance import restore
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
-from tallystick_proto.v1 import idempotency_pb2, ledger_pb2
+from tallystick_proto.v1 import ledger_pb2
 
 _TURN_S = 0.001  # so that a busy loop reaches a timeout
 _NODE_KEYS = SigningKey(bytes([11]) * 32), SigningKey(bytes([21]) * 32)  # as in `make_genesis`
@@ -87,7 +87,7 @@ def memory_ledgers(*directories, **terms):
 
 
 class MemoryLedger:
-    """A `FakeNode` that also finds idempotency keys, signs receipts and can be restored."""
+    """A `FakeNode` that also signs receipts and can be restored."""
 
     leader = None
 
@@ -132,28 +132,12 @@ class MemoryLedger:
         await asyncio.sleep(0)
         if self.clock() > self.ledger.state.min_timestamp_ns + 10**10:
             self.ledger.tick()
-        if method is nodes.FIND_RECORDS:
-            return self._find(idempotency_pb2.FindRecordsRequest.FromString(request))
         if method is nodes.GET_RECEIPT:
             receipt = self.receipt(ledger_pb2.GetReceiptRequest.FromString(request).sequence)
             return ledger_pb2.GetReceiptResponse(receipt=receipt.encode().encode())
         if handler := self._handler.service(_Details(method.path)):
             return await handler.unary_unary(request, _Call(token))
         raise rpc_error(grpc.StatusCode.UNIMPLEMENTED, "")
-
-    def _find(self, request):
-        since_ns, keys = self.clock() - self.genesis.reference_window_ns, request.idempotency_keys
-        response = idempotency_pb2.FindRecordsResponse(complete_since_ns=since_ns)
-        for start in range(0, len(keys), 16):
-            key, found = int.from_bytes(keys[start : start + 16], "little"), response.records.add()
-            if row := self.ledger.state.references.find((request.principal, request.group, key)):
-                entry = self.ledger.find_record(row.sequence_number)
-                envelope = Envelope.parse(entry.envelope)
-                found.sequence, found.timestamp_ns = row.sequence_number, row.timestamp_ns
-                found.index = found.sequence - entry.first_sequence
-                found.envelope_id = envelope.header.envelope_id
-                found.record = bytes(envelope.record_with_conts(found.index))
-        return response
 
     def receipt(self, sequence):
         """Proves an envelope's only record, in a tree that has no other envelope."""

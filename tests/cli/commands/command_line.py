@@ -11,11 +11,9 @@ from unittest import mock
 
 import pytest
 from tests.client.cluster_profile import cluster_in, open_market
-from tests.client.fake_history import find_records
 from tests.client.fake_node import FakeCluster
 
 from tallystick import cli
-from tallystick.reading.key_lookup import KeyFinder
 from tallystick_cli.command_table import load
 
 ACME = {"litellm_provider": "acme", "input_cost_per_token": 1.5e-6, "output_cost_per_token": 2e-6}
@@ -72,16 +70,6 @@ def market(cluster: FakeCluster, run: Run, tmp_path: Path, request: Any) -> Fake
     """Alice issues USD and has 100; Bob has an account."""
     open_market(cluster, run, tmp_path, request.module.__name__)
     return cluster
-
-
-@pytest.fixture
-def key_lookups(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Lets commands look up idempotency keys, which the fake nodes do not serve."""
-
-    async def find(_finder: KeyFinder, _address: str, request: Any, _timeout_s: float) -> Any:
-        return find_records(cluster.ledger, request.SerializeToString())
-
-    monkeypatch.setattr(KeyFinder, "_ask", find)
 
 
 @pytest.fixture

@@ -4,9 +4,9 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.cli.commands.command_line import at_once, cluster, key_lookups, market, run
+from tests.cli.commands.command_line import at_once, cluster, market, run
 
-__all__ = ["at_once", "cluster", "key_lookups", "market", "run"]
+__all__ = ["at_once", "cluster", "market", "run"]
 
 
 @pytest.fixture
@@ -127,7 +127,6 @@ def test_auto_refuses_unless_the_parties_have_exactly_one_active_mandate(do, run
 
 
 @pytest.mark.thorough
-@pytest.mark.usefixtures("key_lookups")
 def test_auto_places_a_hold_and_repeats_a_charge_after_its_mandate_has_ended(do, card):
     mandate = do("mandate give till bob 5 USD")["mandate"]
     do(f"reserve till shop 2 USD --card {card} --model code --mandate auto")

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.cli.commands.command_line import at_once, cluster, key_lookups, run
+from tests.cli.commands.command_line import at_once, cluster, run
 from tests.client.cluster_profile import open_market
 
 from tallystick import ArchiveUnavailable, Client
@@ -18,7 +18,7 @@ from tallystick.texts.address_book import load_book
 from tallystick_cli.commands.netting import received as netting_received
 from tallystick_cli.support import open_debts
 
-__all__ = ["at_once", "cluster", "key_lookups", "run"]
+__all__ = ["at_once", "cluster", "run"]
 
 MEMBERS = (
     "principal new house a b c",
@@ -171,7 +171,6 @@ def test_the_debtors_own_transfer_prints_the_debt_and_can_be_undone(labs):
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("key_lookups")
 def test_a_deeper_debt_is_printed_also_if_the_balance_is_positive(labs):
     labs.settle("b a 5")
     labs.settle("c b 50")

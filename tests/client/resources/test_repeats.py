@@ -17,14 +17,16 @@ from tallystick.transport.nodes import FIND_RECORDS
 from tallystick.transport.send_window import SendWindow
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
 from tallystick_ledger.codes import Code
-from tallystick_proto.v1.idempotency_pb2 import FindRecordsResponse, KeyedRecord
+from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse, KeyedRecord
 
 TOO_MUCH, DOWN = 10**7, StatusCode.UNAVAILABLE
 
 
 @pytest.fixture(autouse=True)
 def honest(network, market):
-    respond = partial(find_records, market.cluster.ledger)
+    def respond(request):
+        return find_records(market.cluster.ledger, FindRecordsRequest.FromString(request))
+
     network.script(FIND_RECORDS, *[respond] * 3)
     return respond
 
@@ -119,8 +121,11 @@ async def test_two_nodes_must_agree_on_the_use_of_a_key(network, market, honest,
     pay = partial(market.client.payments.transfer, *market.accounts, 5, idempotency_key="a")
     receipt = await pay()
     position = KeyedRecord(sequence=receipt.sequence, timestamp_ns=receipt.timestamp_ns)
-    unused, archived = (FindRecordsResponse(records=[x]) for x in (KeyedRecord(), position))
-    forgetful = FindRecordsResponse(records=[KeyedRecord()], complete_since_ns=11 * 10**9)
+    since_ns = (await market.client.payments.find("a")).complete_since_ns
+    unused, archived, forgetful = (
+        FindRecordsResponse(records=[record], complete_since_ns=since_ns + later_s * 10**9)
+        for record, later_s in ((KeyedRecord(), 0), (position, 0), (KeyedRecord(), 11))
+    )
     for responses, lookup, status in (
         ((unused, honest, honest), "KeyLookup", "REPLAYED"),
         ((archived, honest, honest), "KeyLookup", "REPLAYED"),
