@@ -45,6 +45,26 @@ def test_counts_are_read_from_vendor_specific_fields(body: Body, text: str) -> N
     assert read_usage(body).usage == parse_usage(text)
 
 
+@pytest.mark.parametrize(
+    ("details", "text"),
+    [
+        ({"created_cache_tokens": 30}, "input=70,cache_write=30,output=50"),
+        ({"multimodal_tokens": {"image": 30}}, "input=70,input_image=30,output=50"),
+        ({"created_cache_tokens": None, "multimodal_tokens": None}, PLAIN),
+    ],
+)
+def test_an_import_reads_the_fields_of_vllm_as_a_gateway_does(details: Body, text: str) -> None:
+    assert read_usage(chat(details)).usage == parse_usage(text)
+
+
+def test_a_proxy_may_repeat_the_counts_under_the_other_names_or_leave_those_empty() -> None:
+    for names in (
+        {"input_tokens": 100, "output_tokens": 50},
+        {"input_tokens": 0, "output_tokens": None, "input_tokens_details": None},
+    ):
+        assert read_usage(chat(**names)).usage == parse_usage(PLAIN)
+
+
 def item(kind: str, **more: object) -> Body:
     return {"type": kind, "id": "x", "status": "completed"} | more
 
@@ -164,6 +184,11 @@ def test_model_is_read_from_the_prompt_router_trace() -> None:
         (chat(prompt_cache_hit_tokens=60, prompt_cache_miss_tokens=50), UsageReason.CONTRADICTS),
         (chat({"cached_tokens": 50}, cache_read_input_tokens=60), UsageReason.FOREIGN_COUNTS),
         (chat({"text_tokens": 70, "cached_tokens": 60}), UsageReason.TOTAL_MISMATCH),
+        (chat(input_tokens=99), UsageReason.CONTRADICTS),
+        (chat(cache_write_tokens=30), UsageReason.FOREIGN_COUNTS),
+        (chat({"cached_tokens": 9, "cached_tokens_details": {"audio_tokens": 1}}),
+         UsageReason.PART_ABOVE_WHOLE),
+        (chat(prompt_tokens=0, completion_tokens=0), UsageReason.TOTAL_MISMATCH),
         (chat(reasoning_tokens=30), UsageReason.AMBIGUOUS_OVERLAP),
         (anthropic(service_tier="batch", speed="fast"), UsageReason.CONTRADICTS),
         (

@@ -18,7 +18,8 @@ Example:
 
 Each adapter subtracts overlapping counts, so the resulting meters are disjoint. It raises
 `UsageRefused` if a response is inconsistent, is incomplete, or contains another API's counts. A
-missing count is treated as zero only if the response's own total proves it.
+missing count is treated as zero only if the response's own total proves it. The adapters for OpenAI
+and Anthropic read tokens with `_server_usage`, as a gateway does, and refuse each of its doubts.
 
 `unknown_fields` rejects any field that no adapter read, unless it is known to be free.
 `tool_call_fees` counts

@@ -1,8 +1,6 @@
 """Reads usage from Anthropic Messages API responses.
 
-`input_tokens` excludes cache reads and writes, so nothing is subtracted. Cache writes are broken
-down by lifetime in `cache_creation`, or given only as a total. `output_tokens` is the billed total
-and includes thinking. The API documents null as zero.
+`_server_usage` reads the token counts. The API documents null as zero.
 
 `iterations` lists the model calls behind a response. The totals cover the calls that wrote the
 message. Compaction and advisor calls are billed in addition. A response with calls to a different
@@ -20,7 +18,7 @@ Sources: anthropic-sdk-python `types/usage.py`, `types/cache_creation.py`,
 from typing import Final
 
 from tallystick.prices.adapters import tool_call_fees
-from tallystick.prices.adapters.base import Counts, Dialect, Reading, remainder
+from tallystick.prices.adapters.base import Counts, Dialect, Reading
 from tallystick.prices.adapters.service_tiers import find_tier, region_from_fields
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
@@ -41,7 +39,6 @@ _ON_TOP: Final = frozenset({"compaction", "advisor_message"})
 
 def read(body: Counts) -> Reading:
     usage = body.root("usage").with_nulls_absent()
-    _reject_openai_counts(usage)
     _reject_fallback_credit(usage)
     model = body.text("model")
     notes: tuple[str, ...] = ()
@@ -52,18 +49,10 @@ def read(body: Counts) -> Reading:
             raise UsageRefused(
                 UsageReason.PART, f"The last event of a stream, without {where}", where
             )
-    made = usage.required("output_tokens", UsageReason.NO_OUTPUT_COUNT)
-    thinking = usage.nested("output_tokens_details").optional("thinking_tokens")
-    used = Usage(
-        {
-            Meter.INPUT: usage.required("input_tokens", UsageReason.NO_INPUT_COUNT),
-            Meter.CACHE_READ: usage.optional("cache_read_input_tokens"),
-            **_cache_write_counts(usage),
-            Meter.OUTPUT: remainder(made, thinking, "thinking tokens"),
-            Meter.REASONING: thinking,
-            **tool_call_fees.count_anthropic_searches(body, usage),
-        }
-    )
+    usage.required("output_tokens", UsageReason.NO_OUTPUT_COUNT)
+    usage.required("input_tokens", UsageReason.NO_INPUT_COUNT)
+    counts = usage.tokens(excludes_cache=True)
+    used = Usage(counts | tool_call_fees.count_anthropic_searches(body, usage))
     for each in _on_top(usage, model):
         used += each
     lengths = [sum(call.optional(key) for key in _ALL[:3]) for call in usage.objects("iterations")]
@@ -71,22 +60,6 @@ def read(body: Counts) -> Reading:
     tier = find_tier(body, usage)
     region = region_from_fields((usage, "inference_geo"))
     return Reading(Dialect.ANTHROPIC, used, model, tier, region, notes)
-
-
-def _cache_write_counts(usage: Counts) -> dict[Meter, int]:
-    total = usage.count("cache_creation_input_tokens")
-    if not usage.has("cache_creation"):
-        return {Meter.CACHE_WRITE: total or 0}
-    split = usage.nested("cache_creation")
-    short = split.optional("ephemeral_5m_input_tokens")
-    long = split.optional("ephemeral_1h_input_tokens")
-    if total is None:
-        total = short + long
-    unstated = remainder(total, short + long, "cache_creation")
-    if unstated and short + long:
-        detail = f"cache_creation: {short + long} of {total}"
-        raise UsageRefused(UsageReason.TOTAL_MISMATCH, detail, usage.where("cache_creation"))
-    return {Meter.CACHE_WRITE: unstated, Meter.CACHE_WRITE_5M: short, Meter.CACHE_WRITE_1H: long}
 
 
 def _on_top(usage: Counts, model: str) -> list[Usage]:
@@ -102,12 +75,10 @@ def _on_top(usage: Counts, model: str) -> list[Usage]:
             detail = f"{each.where('model')}: {each.text('model')}"
             each.refuse(UsageReason.OTHER_MODEL, "model", detail)
         elif kind in _ON_TOP:
-            writes = _cache_write_counts(each)
-            read = each.optional("cache_read_input_tokens")
-            counts = {Meter.INPUT: each.optional("input_tokens"), Meter.CACHE_READ: read, **writes}
-            on_top.append(Usage({**counts, Meter.OUTPUT: each.optional("output_tokens")}))
+            each.required("input_tokens", UsageReason.NO_INPUT_COUNT)
+            on_top.append(Usage(each.tokens(excludes_cache=True)))
         elif kind in _OF_THE_MESSAGE:
-            _cache_write_counts(each)
+            each.tokens(excludes_cache=True)
             for key in _ALL:
                 of_the_message[key] += each.optional(key)
         else:
@@ -117,18 +88,6 @@ def _on_top(usage: Counts, model: str) -> list[Usage]:
             detail = f"{usage.where(key)}={usage.optional(key)}, but its iterations sum to {listed}"
             raise UsageRefused(UsageReason.TOTAL_MISMATCH, detail, usage.where(key))
     return on_top
-
-
-def _reject_openai_counts(usage: Counts) -> None:
-    """Rejects a response that also has OpenAI-style cache counts.
-
-    OpenAI includes cached tokens in its input count, and Anthropic does not.
-    """
-    details = usage.nested("input_tokens_details")
-    for key in ("cached_tokens", "cache_write_tokens"):
-        if details.optional(key):
-            where = details.where(key)
-            raise UsageRefused(UsageReason.FOREIGN_COUNTS, where, where)
 
 
 def _reject_fallback_credit(usage: Counts) -> None:

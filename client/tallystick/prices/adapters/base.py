@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, final
 
+from tallystick.prices import _server_usage
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.limits import MAX_U64
 from tallystick.prices.meters import Meter
@@ -232,6 +233,27 @@ class Counts:
             self.read.paths.add(self.where(key))
             return value
         return ""
+
+    def tokens(self, *, excludes_cache: bool = False) -> dict[Meter, int]:
+        """Returns the token counts of a usage object in OpenAI's or Anthropic's style.
+
+        Raises:
+            UsageRefused: The reader has a doubt that the caller's options do not settle.
+        """
+        report = _server_usage.read_usage(self._values, excludes_cache=excludes_cache)
+        for doubt in report.doubts(self._path):
+            if doubt.reason is UsageReason.NULL_DETAILS and self._null is NullPolicy.DECLARED:
+                self.read.nulls.add(doubt.field)
+            elif not (
+                doubt.reason is UsageReason.AMBIGUOUS_OVERLAP and self.read.is_free(doubt.field)
+            ):
+                raise doubt
+        self.read.paths.update(report.known_fields(self._path))
+        counts = (report.prompt or {}) | (report.output or {})
+        if cached_media := sum(report.cached_media.values()):
+            counts[Meter.CACHE_READ] -= cached_media
+            counts |= report.cached_media
+        return counts
 
     def refuse(self, reason: UsageReason, key: str, detail: str = "") -> None:
         """Raises `UsageRefused` for a field, unless the caller declared the field free of

@@ -48,6 +48,10 @@ def charged(tracked):
             usage(10, 5, **cached(2, cache_write_tokens=7)),
             "input=1,cache_read=2,cache_write=7,output=5",
         ),
+        (
+            usage(10, 5, **cached(6, image_tokens=5, cached_tokens_details={"image_tokens": 2})),
+            "input=1,input_image=3,cache_read=6,output=5",
+        ),
         (usage(10, 5, total_tokens=15, **reasoning(3)), "input=10,output=2,reasoning=3"),
         (usage(10, 5, total_tokens=15, reasoning_tokens=3), "input=10,output=2,reasoning=3"),
         (usage(10, 5, total_tokens=18, **reasoning(3)), "input=10,output=5,reasoning=3"),
@@ -72,6 +76,12 @@ def test_anthropics_prompt_excludes_its_cache():
     }
     prompt = Usage(read_usage(reported, excludes_cache=True).prompt)
     assert prompt == parse_usage("input=20,cache_read=9,cache_write=3,cache_write_1h=4")
+
+
+def test_anthropics_cache_writes_are_charged_without_their_total():
+    reported = {"input_tokens": 20, "cache_creation": {"ephemeral_1h_input_tokens": 4}}
+    prompt = Usage(read_usage(reported, excludes_cache=True).prompt)
+    assert prompt == parse_usage("input=20,cache_write_1h=4")
 
 
 def test_unknown_usage_field_keeps_the_cache_discount():
