@@ -7,6 +7,8 @@ import asyncio
 from dataclasses import dataclass, field
 from functools import partial
 
+from cachetools import FIFOCache
+
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.holding._records_fast_path import ReserveRecord
@@ -36,7 +38,7 @@ class PresentedHolds:
         # For each payee's key, the batch that further checks can still join.
         self._unsent: dict[PublicKey, _Batch] = {}
         self._in_flight_count = 0
-        self._owners: dict[AccountId, PrincipalId] = {}
+        self._owners = FIFOCache[AccountId, PrincipalId](limits.MAX_PAYEE_ACCOUNTS)
 
     async def read(
         self, hold: HoldId, accounts: tuple[AccountId, AccountId], payee: Signer, time: TimeLeft
@@ -94,8 +96,6 @@ class PresentedHolds:
             (row,) = await connection.shared_read(("owner", account), read, *context)
             if row is None:
                 return None
-            if len(self._owners) >= limits.MAX_PAYEE_ACCOUNTS:
-                self._owners.clear()
             self._owners[account] = row.owner
         return self._owners[account]
 
