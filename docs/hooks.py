@@ -17,7 +17,6 @@ import tallystick
 from tallystick.async_client import AsyncClient
 from tallystick.base.async_core import AsyncCore
 from tallystick.base.method_groups import groups_of
-from tallystick.profile_files import ProfileFiles
 from tallystick_cli.command_table import load, panels
 
 _DOCS: Final = Path(__file__).resolve().parent
@@ -92,8 +91,7 @@ def _exported(*, errors: bool) -> Iterator[str]:
     for name in sorted(set(tallystick.__all__) - {"__version__", *_CLIENTS}, key=str.lower):
         value = getattr(tallystick, name)
         if errors == (inspect.isclass(value) and issubclass(value, Exception)):
-            inherited = _inherited_from(ProfileFiles) if name == "Profile" else ""
-            yield from _document(name, "show_bases: true" if errors else inherited)
+            yield from _document(name, "show_bases: true" if errors else "")
 
 
 def _inherited_from(base: type) -> str:

@@ -8,16 +8,18 @@ import inspect
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import MISSING, fields
 from functools import partial
-from typing import Final, Literal, get_args, get_origin
+from typing import Any, Final, Literal, get_args, get_origin
 
 from prometheus_client import CollectorRegistry
-from pydantic import BaseModel
+from pydantic import BaseModel, Field, create_model
 from pydantic.fields import FieldInfo
 
 import tallystick
 from tallystick.base.method_groups import groups_of
 from tallystick.errors.base import BY_CODE
+from tallystick.limits import MAX_PROFILE_TIMEOUT_S
 from tallystick.profile import Profile
 from tallystick_bridge import metrics as relayer_metrics
 from tallystick_bridge.settings import Settings as RelayerSettings
@@ -196,6 +198,16 @@ def _exit_codes() -> Iterator[str]:
     return _table(("Exit code", "Meaning"), [(code, texts.get(code.name)) for code in ExitCode])
 
 
+def _client_settings() -> Iterator[str]:
+    """Describes `Profile` as a pydantic model, like the other settings."""
+    described: dict[str, Any] = {}
+    for each in fields(Profile):
+        bounds = {"gt": 0, "le": MAX_PROFILE_TIMEOUT_S} if each.type is float else {}
+        default = ... if each.default is MISSING else each.default
+        described[each.name] = each.type, Field(default, **bounds)  # type: ignore[call-overload]
+    return settings(create_model("Profile", __doc__=inspect.getdoc(Profile), **described))
+
+
 def _methods() -> Iterator[str]:
     rows = []
     for name, kind in groups_of(tallystick.AsyncClient).items():
@@ -205,7 +217,7 @@ def _methods() -> Iterator[str]:
 
 
 TABLES: Final[Mapping[str, Callable[[], Iterator[str]]]] = {
-    "client settings": partial(settings, Profile),
+    "client settings": _client_settings,
     "node settings": partial(settings, NodeConfig),
     "gateway settings": partial(settings, Settings),
     "console settings": partial(settings, Console, "console."),

@@ -75,6 +75,8 @@ CLOSE_TIMEOUT_S: Final = 25.0
 CLOSED_TIMEOUT_S: Final = 1.0  # extra time to report captures that failed
 # The timeout for one attempt, after which the client tries another node.
 DEFAULT_ATTEMPT_TIMEOUT_S: Final = 5.0
+# The longest lifetime or timeout that a profile can set. A larger number is probably not seconds.
+MAX_PROFILE_TIMEOUT_S: Final = 3_600
 # After that timeout, a read's response is still accepted for this long.
 LATE_RESPONSE_S: Final = 10.0
 # The default timeout for reads.

@@ -25,56 +25,50 @@ Environment variables override the file: `TALLYSTICK_ENDPOINTS` (comma-separated
 """
 
 import os
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
-
-from pydantic import Field, ValidationError, field_validator, model_validator
-from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
+from typing import Any, Final
 
 from tallystick import limits
 from tallystick.errors import ConfigurationError
-from tallystick.profile_files import (
-    CLIENT_DIRECTORY,
-    CLUSTER_DIRECTORY,
-    CLUSTER_FILE,
-    FILE_NAME,
-    KEYS_DIRECTORY,
-    PATH_VARIABLE,
-    USER_DIRECTORY,
-    ProfileFiles,
-    find_key,
-    find_profile,
-    has_endpoints_variable,
-    key_path,
-    load_signer,
-    members_path,
-    parse_profile,
-)
+from tallystick.keys.keyfile import Signer, is_key_file, read_key_file
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_ledger.config.settings import PREFIX, format_validation_error, misspelt_variable
+from tallystick_ledger.config.settings import PREFIX, locate_problem, misspelt_variable, must_be
+from tallystick_ledger.config.text_files import decode_text, strip_lines
+from tallystick_ledger.config.toml_json_parsing import did_you_mean, parse_json, parse_toml
+from tallystick_ledger.errors import LedgerError, SavedTextError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import file_name
+from tallystick_ledger.ids import LedgerId, PrincipalId, operator_principal
+from tallystick_ledger.signing.keys import SigningKey
 
-__all__ = [
-    "CLIENT_DIRECTORY",
-    "CLUSTER_DIRECTORY",
-    "CLUSTER_FILE",
-    "FILE_NAME",
-    "KEYS_DIRECTORY",
-    "PATH_VARIABLE",
-    "Profile",
-    "find_key",
-    "find_profile",
-    "key_path",
-    "load_profile",
-    "load_signer",
-    "members_path",
-    "write_profile",
-]
+FILE_NAME: Final = "tallystick.toml"
+# Written by `tallystick cluster up`. Its directory can be used as a profile.
+CLUSTER_FILE: Final = "cluster.json"
+CLUSTER_DIRECTORY: Final = "tallystick-cluster"
+# The directory of key files, next to the profile.
+KEYS_DIRECTORY: Final = "keys"
+# The profile to hand out, next to an operator's. It has the addresses for other machines.
+CLIENT_DIRECTORY: Final = "client"
+PATH_VARIABLE: Final = f"{PREFIX}PROFILE"
+USER_DIRECTORY: Final = Path("~/.config/tallystick")
+_PEM: Final = "-----BEGIN CERTIFICATE-----"
+_PEM_END: Final = "-----END CERTIFICATE-----"
+_PATHS: Final = ("ca", "genesis", "key", "read_key")
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
+}
 
 
-class Profile(BaseSettings, ProfileFiles):
-    """The settings that a client needs to connect to a ledger.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Profile:
+    """The settings that a client needs to connect to a ledger. `load_profile` returns them.
 
     Attributes:
         endpoints: The `host:port` client address of each node.
@@ -88,66 +82,79 @@ class Profile(BaseSettings, ProfileFiles):
         attempt_timeout_s: Seconds to wait for a response before trying another node.
     """
 
-    model_config = SettingsConfigDict(
-        env_prefix=PREFIX, env_ignore_empty=True, extra="forbid", frozen=True
-    )
-
-    endpoints: Annotated[tuple[str, ...], NoDecode] = Field(min_length=1)
+    endpoints: tuple[str, ...]
     ca: Path | None = None
     insecure: bool = False
     genesis: Path | None = None
-    ledger_id: str | None = Field(default=None, pattern="^[0-9a-f]{64}$")
+    ledger_id: str | None = None
     key: Path | None = None
     read_key: Path | None = None
-    valid_for_s: float = Field(default=limits.DEFAULT_VALID_FOR_S, gt=0, le=3600)
-    attempt_timeout_s: float = Field(default=limits.DEFAULT_ATTEMPT_TIMEOUT_S, gt=0, le=3600)
+    valid_for_s: float = limits.DEFAULT_VALID_FOR_S
+    attempt_timeout_s: float = limits.DEFAULT_ATTEMPT_TIMEOUT_S
 
-    @field_validator("endpoints", mode="before")
-    @classmethod
-    def _split_endpoints(cls, value: object) -> object:
-        if isinstance(value, str):
-            return tuple(part.strip() for part in value.split(",") if part.strip())
-        return value
+    def trusted(self) -> bytes | None:
+        """Returns the trusted CA certificates as PEM, or None if TLS is disabled.
 
-    @field_validator("ledger_id", mode="before")
-    @classmethod
-    def _as_written(cls, value: object) -> object:
-        return digits_of(value).lower() if isinstance(value, str) else value
+        Raises:
+            ConfigurationError: The CA file cannot be read or contains no PEM certificate.
+        """
+        if self.ca is None:
+            return None
+        try:
+            text = strip_lines(decode_text(_read(self.ca)))
+        except SavedTextError:
+            text = ""  # probably a DER certificate
+        if _PEM not in text:
+            raise ConfigurationError(
+                f"{self.ca} contains no PEM certificate, which would begin with {_PEM}.",
+                advice="Use the ca.pem that was created with the nodes.",
+            )
+        if text.count(_PEM) != text.count(_PEM_END):
+            raise ConfigurationError(
+                f"{self.ca} is truncated: a certificate is missing its {_PEM_END} line.",
+                advice="Use the ca.pem that was created with the nodes.",
+            )
+        return text.encode()
 
-    @model_validator(mode="after")
-    def _check_required_settings(self) -> "Profile":
-        if (self.ca is None) != self.insecure:
-            raise ValueError("set exactly one of ca and insecure = true")
-        if self.genesis is None and self.ledger_id is None:
-            raise ValueError("set genesis or ledger_id")
-        return self
+    def read_genesis(self) -> Genesis | None:
+        if self.genesis is None:
+            return None
+        try:
+            return Genesis.decode(_read(self.genesis))
+        except LedgerError as error:
+            raise ConfigurationError(f"{self.genesis} is not a genesis file: {error}.") from error
 
-    @classmethod
-    def settings_customise_sources(
-        cls,
-        settings_cls: type[BaseSettings],
-        init_settings: PydanticBaseSettingsSource,
-        env_settings: PydanticBaseSettingsSource,
-        dotenv_settings: PydanticBaseSettingsSource,
-        file_secret_settings: PydanticBaseSettingsSource,
-    ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """Gives environment variables precedence over the profile file."""
-        del settings_cls, dotenv_settings, file_secret_settings
-        return (env_settings, init_settings)
+    def read_ledger_id(self) -> LedgerId:
+        """Returns the ledger ID from the genesis file or the `ledger_id` setting.
 
+        Raises:
+            ConfigurationError: The genesis cannot be read, or does not match `ledger_id`.
+        """
+        genesis = self.read_genesis()
+        named = LedgerId(bytes.fromhex(self.ledger_id or ""))
+        if genesis is None:
+            return named
+        if named and named != genesis.ledger_id:
+            raise ConfigurationError(
+                f"{self.genesis} is not the genesis of ledger {self.ledger_id}.",
+                advice="Remove either genesis or ledger_id, or use the correct genesis file.",
+            )
+        return genesis.ledger_id
 
-def _missing_profile_advice() -> str:
-    """Returns the advice for a user who has no profile.
+    def read_signer(self, key: Path | None = None) -> Signer | None:
+        """Loads the signer from `key` or the profile's key file, or returns None."""
+        path = key or self.key
+        return None if path is None else load_signer(path, self.read_genesis())
 
-    If subdirectories have profiles, it suggests up to three of them instead of `cluster up`,
-    because that user already has a ledger.
-    """
-    files = (each for name in (FILE_NAME, CLUSTER_FILE) for each in Path().glob(f"*/{name}"))
-    found = sorted({str(each.parent) for each in files})
-    if not found:
-        return "Run `tallystick cluster up` to start a local ledger, or pass --profile FILE."
-    options = " or ".join(f"--profile {for_shell(each)}" for each in found[:3])
-    return f"Pass {options}, or set {PATH_VARIABLE}."
+    def load_read_key(self) -> Signer | SigningKey | None:
+        """Loads the profile's read key, or returns None if it has none.
+
+        A read key does not need a principal.
+        """
+        if self.read_key is None:
+            return None
+        held = read_key_file(self.read_key)
+        return held.key if held.principal is None else held.signer()
 
 
 def load_profile(path: Path | str | None = None) -> Profile:
@@ -167,23 +174,43 @@ def load_profile(path: Path | str | None = None) -> Profile:
         raise ConfigurationError(misspelt, advice="Correct or remove the variable.")
     file = find_profile(path)
     text = "" if file is None else read_text(file)
-    lines = {} if file is None else parse_profile(file, text)
-    if file is None and not has_endpoints_variable():
+    lines = {} if file is None else _parse_profile(file, text)
+    if file is None and not _has_endpoints_variable():
         raise ConfigurationError(
             f"No profile found: there is no {FILE_NAME} in the current directory or in "
             f"{USER_DIRECTORY}, and no {CLUSTER_DIRECTORY} in the current directory.",
             advice=_missing_profile_advice(),
         )
+    variables = {
+        setting: name
+        for name, value in os.environ.items()
+        for setting in _READERS
+        if value and name.lower() == f"{PREFIX}{setting}".lower()
+    }
     try:
-        return Profile(**lines)  # type: ignore[arg-type]  # checked by pydantic, line by line
-    except ValidationError as error:
-        found = format_validation_error(
-            Profile, error.errors(), path=file or "", text=text, variables=os.environ
+        return _validate(lines | {setting: os.environ[x] for setting, x in variables.items()})
+    except _SettingError as error:
+        found = locate_problem(
+            error.keys, error.reason, path=file or "", text=text, variables=variables.values()
         )
         raise ConfigurationError(
             f"Invalid profile: {found}.",
             advice=f"Correct {file or 'the variables of the environment'}.",
-        ) from error
+        ) from None
+
+
+def _missing_profile_advice() -> str:
+    """Returns the advice for a user who has no profile.
+
+    If subdirectories have profiles, it suggests up to three of them instead of `cluster up`,
+    because that user already has a ledger.
+    """
+    files = (each for name in (FILE_NAME, CLUSTER_FILE) for each in Path().glob(f"*/{name}"))
+    found = sorted({str(each.parent) for each in files})
+    if not found:
+        return "Run `tallystick cluster up` to start a local ledger, or pass --profile FILE."
+    options = " or ".join(f"--profile {for_shell(each)}" for each in found[:3])
+    return f"Pass {options}, or set {PATH_VARIABLE}."
 
 
 def write_profile(
@@ -200,3 +227,174 @@ def write_profile(
     trust = {"insecure": True} if ca is None else {"ca": ca}
     values = {"endpoints": [*endpoints], **trust, "genesis": genesis}
     write_text(path, tomlkit.dumps(values if key is None else values | {"key": key}))
+
+
+def load_signer(path: Path, genesis: Genesis | None) -> Signer:
+    """Loads a signer from a key file. For an operator's key, looks up the principal in `genesis`.
+
+    Raises:
+        ConfigurationError: The key file is invalid, or the key's principal is unknown.
+    """
+    key_file = read_key_file(path)
+    fallback: PrincipalId | None = None
+    if genesis is not None and key_file.key.public_key in genesis.operators:
+        position = list(genesis.operators).index(key_file.key.public_key)
+        fallback = operator_principal(genesis.ledger_id, position)
+    return key_file.signer(fallback)
+
+
+def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
+    """Returns the path of a key given by path or by name. A name means `keys/NAME.key` next to the
+    profile.
+
+    A key file with that name in the working directory takes precedence. A directory or an unrelated
+    file does not.
+    """
+    file = find_profile(profile)
+    return Path(key).expanduser() if file is None else key_path(file.parent, key)
+
+
+def key_path(directory: Path, key: Path | str) -> Path:
+    """Resolves a key name to a file in `directory/keys` or `directory`. A path stays as it is."""
+    path = Path(key).expanduser()
+    if path.parent != Path() or is_key_file(path):
+        return path
+    named = directory / KEYS_DIRECTORY / f"{path.name}.key"
+    if not named.exists() and is_key_file(beside := directory / named.name):
+        return beside
+    if not (named.exists() or path.exists()) and is_key_file(full := named.with_name(path.name)):
+        return full
+    return path if path.is_file() and not named.exists() else named
+
+
+def find_profile(path: Path | str | None = None) -> Path | None:
+    """Returns the path of the profile file to use, or None if none is found."""
+    named = path or os.environ.get(PATH_VARIABLE)
+    if named:
+        file = Path(named).expanduser()
+        return _find_in_directory(file) or file / FILE_NAME if file.is_dir() else file
+    directories = [Path(), USER_DIRECTORY.expanduser()]
+    if not _has_endpoints_variable():  # otherwise the environment selects a different ledger
+        directories.append(Path(CLUSTER_DIRECTORY))
+    for directory in directories:
+        found = _find_in_directory(directory)
+        if found is not None:
+            return found
+    return None
+
+
+def members_path(file: Path | None, ledger: Genesis | LedgerId) -> Path | None:
+    """Returns the path of the membership cache next to a profile, or None."""
+    if file is None or not isinstance(ledger, Genesis):
+        return None
+    return file.parent / file_name(ledger.ledger_id)
+
+
+def _has_endpoints_variable() -> bool:
+    return any(value and name.upper() == f"{PREFIX}ENDPOINTS" for name, value in os.environ.items())
+
+
+def _find_in_directory(directory: Path) -> Path | None:
+    files = (directory / FILE_NAME, directory / CLUSTER_FILE)
+    return next((file for file in files if file.is_file()), None)
+
+
+def _parse_profile(file: Path, text: str) -> dict[str, object]:
+    """Parses a profile or cluster file, resolving paths relative to the file."""
+    try:
+        if file.name == CLUSTER_FILE:
+            lines: dict[str, object] = {
+                "endpoints": [node["client"] for node in parse_json(text)["nodes"]],
+                "ca": "ca.pem",
+                "genesis": "genesis.bin",
+                "key": "keys/operator.key",
+            }
+        else:
+            lines = parse_toml(text)
+    except SavedTextError as error:
+        raise ConfigurationError(f"Invalid profile {file}: {error}.") from error
+    except (KeyError, TypeError) as error:
+        raise ConfigurationError(f"Invalid cluster file {file}: {error}.") from error
+    paths = {name: lines[name] for name in _PATHS if isinstance(lines.get(name), str)}
+    return lines | {
+        name: file.parent / Path(str(said)).expanduser() for name, said in paths.items()
+    }
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
+
+
+class _SettingError(Exception):
+    """A setting is invalid. Without `keys`, the settings do not fit together."""
+
+    def __init__(self, reason: str, *keys: str) -> None:
+        self.reason, self.keys = reason, keys
+
+
+def _validate(given: Mapping[str, object]) -> Profile:
+    """Reports an unknown setting before a missing one, which it may be a misspelling of."""
+    for name in given:
+        if name not in _READERS:
+            raise _SettingError(f"is unknown{did_you_mean(name, _READERS)}", name)
+    settings: dict[str, Any] = {}
+    for name, value in given.items():
+        try:
+            settings[name] = _READERS[name](value)
+        except ValueError as error:
+            raise _SettingError(str(error), name) from None
+    if "endpoints" not in settings:
+        raise _SettingError("is missing", "endpoints")
+    profile = Profile(**settings)
+    if (profile.ca is None) != profile.insecure:
+        raise _SettingError("set exactly one of ca and insecure = true")
+    if profile.genesis is None and profile.ledger_id is None:
+        raise _SettingError("set genesis or ledger_id")
+    return profile
+
+
+def _endpoints(value: object) -> tuple[str, ...]:
+    if isinstance(value, str):
+        value = [part.strip() for part in value.split(",") if part.strip()]
+    if isinstance(value, list) and value and all(isinstance(each, str) for each in value):
+        return tuple(value)
+    raise ValueError(must_be('a list of addresses, such as ["127.0.0.1:7401"]', value))
+
+
+def _path(value: object) -> Path:
+    if isinstance(value, str | Path):
+        return Path(value)
+    raise ValueError(must_be("a string in quotes", value))
+
+
+def _boolean(value: object) -> bool:
+    if (word := str(value).lower()) in _BOOLEANS:
+        return _BOOLEANS[word]
+    raise ValueError(must_be("true or false", value))
+
+
+def _ledger_id(value: object) -> str:
+    if isinstance(value, str) and re.fullmatch("[0-9a-f]{64}", digits := digits_of(value).lower()):
+        return digits
+    raise ValueError(must_be("64 hexadecimal digits in quotes", value))
+
+
+def _seconds(value: object) -> float:
+    with suppress(ValueError):
+        if 0 < (seconds := float(str(value))) <= limits.MAX_PROFILE_TIMEOUT_S:
+            return seconds
+    raise ValueError(must_be(f"a number above 0 and at most {limits.MAX_PROFILE_TIMEOUT_S}", value))
+
+
+# Each reader takes a value from the file, or the text of a variable.
+_READERS: Final[dict[str, Callable[[object], object]]] = {
+    "endpoints": _endpoints,
+    **dict.fromkeys(_PATHS, _path),
+    "insecure": _boolean,
+    "ledger_id": _ledger_id,
+    "valid_for_s": _seconds,
+    "attempt_timeout_s": _seconds,
+}

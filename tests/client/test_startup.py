@@ -75,9 +75,6 @@ with ts.Client.from_profile(key="ann") as client:  # no mock has outlived its bl
     assert client.accounts.balance("ann.eur") > 0
     assert client.holds is client.holds and type(client.holds) is ts.Client.holds
 
-with patch("tallystick.profile.load_profile", wraps=ts.profile.load_profile) as load:
-    assert ts.Client.from_profile() and load.called
-
 mock = create_autospec(ts.Client, instance=True)
 mock.holds.capture("hold", 1), mock.cards.end("card")
 for wrong in (mock.holds.capture, mock.accounts.balance, lambda: mock.cards.end(seller="shop")):

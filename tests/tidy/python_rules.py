@@ -112,7 +112,7 @@ FOLDER_LAYERS: Final = {
     """,
     "tallystick.prices": "data * adapters",
     "tallystick": """
-        limits environment errors results texts prices keys profile_files profile profile_fast_path
+        limits environment errors results texts prices keys profile
         building off_ledger transport
         reading base holding resources cross_ledger x402 async_client blocking_groups
         client renewals statements marketplace cli _pyinstaller
@@ -137,13 +137,12 @@ FOLDER_LAYERS: Final = {
 _SQL_MODULES: Final = frozenset({"psycopg", "sqlalchemy", "tallystick_gateway.store.schema"})
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
 # The third-party modules available to each package: see the extras in pyproject.toml.
-_SDK: Final = frozenset(
-    {"cachetools", "google", "grpc", "nacl", "pydantic", "pydantic_settings", "tomlkit"}
-)
+_SDK: Final = frozenset({"cachetools", "google", "grpc", "nacl", "pydantic", "tomlkit"})
 _NODE: Final = frozenset(
     {
         "cryptography",
         "grpc_health",
+        "pydantic_settings",
         "grpc_reflection",
         "isal",
         "prometheus_client",

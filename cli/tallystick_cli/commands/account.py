@@ -8,7 +8,7 @@ import typer
 
 from tallystick.building.draft import build
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
-from tallystick.profile_files import find_key, find_profile
+from tallystick.profile import find_key, find_profile
 from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.text_files import write_text
 from tallystick_cli.support.address_book import AccountEntry, ReplaceOption, require_name

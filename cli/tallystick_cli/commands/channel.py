@@ -24,7 +24,7 @@ import typer
 from tallystick.errors import InvalidArgument, OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import KeyFile, new_key_file, read_key_file, write_key_file
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
-from tallystick.profile_files import KEYS_DIRECTORY
+from tallystick.profile import KEYS_DIRECTORY
 from tallystick.resources.channels import DEFAULT_CHALLENGE_S, Channel, Redeemed, id_in
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.hexadecimal import bytes_of

@@ -6,8 +6,7 @@ from typing import Annotated
 import typer
 
 from tallystick.errors import ConfigurationError
-from tallystick.profile_fast_path import load_settings
-from tallystick.profile_files import find_profile, members_path
+from tallystick.profile import find_profile, load_profile, members_path
 from tallystick.texts.members_files import keep, read_given, read_kept
 from tallystick.texts.text_files import write_text
 from tallystick_cli.support.formatting import counted
@@ -52,7 +51,7 @@ def take(
 
     A profile that is used regularly tracks membership changes automatically.
     """
-    genesis, place = load_settings(profile).read_genesis(), find_profile(profile)
+    genesis, place = load_profile(profile).read_genesis(), find_profile(profile)
     path = None if genesis is None else members_path(place, genesis)
     if genesis is None or path is None:
         raise ConfigurationError(

@@ -8,7 +8,7 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import KeyFile, existing_or_new, write_key_file
-from tallystick.profile_files import KEYS_DIRECTORY
+from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_cli.support import invitations, keyring
 from tallystick_cli.support.address_book import ReplaceOption, require_name, require_unused

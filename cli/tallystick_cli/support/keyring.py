@@ -12,7 +12,7 @@ from typing import Final
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.keys.keyfile import KeyFile, read_key_file
-from tallystick.profile_files import KEYS_DIRECTORY, key_path
+from tallystick.profile import KEYS_DIRECTORY, key_path
 from tallystick_cli.support.ids import parse_public_key
 from tallystick_ledger.ids import PrincipalId, PublicKey
 

@@ -20,8 +20,7 @@ from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, RecordRefused
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.keys.protected import EncryptedKey
-from tallystick.profile_fast_path import load_settings
-from tallystick.profile_files import find_key, find_profile
+from tallystick.profile import find_key, find_profile, load_profile
 from tallystick.results import Receipt
 from tallystick.texts.escaping import Exact, for_terminal
 from tallystick_cli.support import keyring
@@ -271,7 +270,7 @@ def _stand_in(profile: Path | None, *, sends: bool) -> Path | None:
     found = find_profile(profile)
     if sends or found is None or not os.access(found.parent / _GATEWAY_KEY, os.R_OK):
         return None
-    own = load_settings(profile).key
+    own = load_profile(profile).key
     return found.parent / _GATEWAY_KEY if own and not own.exists() else None
 
 
@@ -333,7 +332,7 @@ def _signer_from_ledger(profile: Path | None, key: Path | None) -> Signer | None
 
     Returns None if the file names a principal, the key is not registered, or no node is reachable.
     """
-    path = load_settings(profile).key if key is None else find_key(key, profile)
+    path = load_profile(profile).key if key is None else find_key(key, profile)
     if path is None or not path.is_file():
         return None
     content = read_key_file(path)

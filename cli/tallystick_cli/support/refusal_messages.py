@@ -9,7 +9,7 @@ from typing import Final
 
 from tallystick.base.refusal_details import CHOOSE_KEY, mismatched_mandate
 from tallystick.errors import RecordRefused, ReferenceUsed, TallystickError
-from tallystick.profile_files import KEYS_DIRECTORY
+from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cli.support import keyring
 from tallystick_cli.support.cited_records import cited_account
 from tallystick_cli.support.formatting import moment

@@ -11,8 +11,7 @@ from tallystick.environment import MACHINE, Environment
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
-from tallystick.profile_fast_path import load_settings
-from tallystick.profile_files import find_key, find_profile, members_path
+from tallystick.profile import find_key, find_profile, load_profile, members_path
 from tallystick.texts.id_resolution import NamedIds
 from tallystick.transport.node_pool import NodePool
 from tallystick_ledger.errors import LedgerError
@@ -135,7 +134,7 @@ class ClientCore:
         Raises:
             ConfigurationError: The profile or a file that it refers to is missing or invalid.
         """
-        settings, file = load_settings(profile), find_profile(profile)
+        settings, file = load_profile(profile), find_profile(profile)
         ledger = settings.read_genesis() or settings.read_ledger_id()
         if isinstance(key, Signer):
             signer: Signer | None = key

@@ -1,8 +1,8 @@
 """Turns settings validation errors into messages that name the file or variable.
 
 Settings come from TOML files and from `TALLYSTICK_` environment variables, and are validated by
-pydantic models in the SDK and the node. This module also detects misspelled variables, which would
-otherwise be silently ignored.
+pydantic models or by the SDK's profile loader. This module also detects misspelled variables, which
+would otherwise be silently ignored.
 
 Nodes and clients may share a machine, so each must know the other's variables. Other software may
 use the prefix too, as Kubernetes does for a service named `tallystick`, so names that resemble none
@@ -127,8 +127,14 @@ def format_validation_error(
     environment variables named in `variables`. With a TOML file's `text`, the error has its line.
     """
     problem = min(problems, key=lambda each: _ORDER.get(each["type"], 1))
-    keys: Sequence[str | int] = problem["loc"]
     reason = _describe_problem(model, problem)
+    return locate_problem(problem["loc"], reason, path=path, text=text, variables=variables)
+
+
+def locate_problem(
+    keys: Sequence[str | int], reason: str, *, path: object, text: str, variables: Iterable[str]
+) -> str:
+    """Returns `reason` with the variable that sets `keys`, or else with their file and line."""
     by_name = {name.upper(): name for name in variables}
     for count in range(len(keys), 0, -1):  # RAFT__TICK_MS, or RAFT as a whole
         variable = PREFIX + "__".join(map(str, keys[:count])).upper()
@@ -159,6 +165,10 @@ def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
     return ""
 
 
+def must_be(expected: str, value: object) -> str:
+    return f"must be {expected}, not {_format_value(value)}"
+
+
 def _describe_problem(model: type, problem: Mapping[str, Any]) -> str:
     kind, said = problem["type"], problem["input"]
     if kind == "extra_forbidden":
@@ -168,7 +178,7 @@ def _describe_problem(model: type, problem: Mapping[str, Any]) -> str:
     if kind in {"list_type", "tuple_type"} and isinstance(said, str):
         return f'must be a list: ["{said}"]'
     if kind in _MUST_BE:
-        return f"must be {_MUST_BE[kind]}, not {_format_value(said)}"
+        return must_be(_MUST_BE[kind], said)
     message: str = problem["msg"]
     return _SHOULD.sub("must", message.removeprefix("Value error, "))
 

@@ -3,6 +3,7 @@
 import os
 import stat
 import time
+from dataclasses import fields
 from pathlib import Path
 
 import grpc
@@ -280,8 +281,22 @@ def test_a_misspelt_variable_is_an_error(monkeypatch: pytest.MonkeyPatch) -> Non
         load_profile()
 
 
+def test_a_profile_may_write_its_values_as_variables_do(tmp_path, monkeypatch) -> None:
+    lines = 'endpoints = "a:1, b:2"', 'insecure = "Yes"', f'ledger_id = "0x{"AB" * 32}"'
+    (tmp_path / "tallystick.toml").write_text("\n".join([*lines, 'valid_for_s = "3600"']))
+    monkeypatch.setenv("tallystick_attempt_timeout_s", "0.5")
+    monkeypatch.setenv("TALLYSTICK_CA", "")
+    assert load_profile() == Profile(
+        endpoints=("a:1", "b:2"),
+        insecure=True,
+        ledger_id="ab" * 32,
+        valid_for_s=3_600,
+        attempt_timeout_s=0.5,
+    )
+
+
 def test_known_environment_variables_match_profile_settings() -> None:
-    names = {name.upper() for name in Profile.model_fields}
+    names = {each.name.upper() for each in fields(Profile)}
     assert names | {"PROFILE", "CLUSTER"} == CLIENT_VARIABLES
 
 
@@ -296,6 +311,9 @@ def test_known_environment_variables_match_profile_settings() -> None:
         ('endpoints = ["a:1"]\nca = "c"\nledger_id = "zz"\n', "ledger_id"),
         ('endpoints = ["a:1"]\nca = "c"\ngenesis = "g"\ncolour = "red"\n', "colour"),
         ('endpoint = ["a:1"]\nca = "c"\n', "line 1: endpoint is unknown; did you mean endpoints"),
+        ('endpoints = ["a:1", 1]\n', "line 1: endpoints must be a list"),
+        ('\ninsecure = "maybe"\n', "line 2: insecure must be"),
+        *((f"valid_for_s = {x}\n", "line 1: valid_for_s") for x in (0, 3601, "nan", "true", [])),
         ("endpoints = 7\n", "line 1: endpoints must be a list"),
         ("\nca = 7\n", "line 2: ca must be a string in quotes, not 7"),
         ("endpoints = [", r"Invalid profile .*tallystick\.toml: line 1, column 14"),

@@ -18,7 +18,7 @@ from tallystick.keys.keyfile import (
 )
 from tallystick.keys.protected import AgentKey, EncryptedKey, new_passphrase
 from tallystick.keys.ssh_agent import parse_public_key
-from tallystick.profile_files import KEYS_DIRECTORY, find_key
+from tallystick.profile import KEYS_DIRECTORY, find_key
 from tallystick.texts.text_files import read_text
 from tallystick_cli.commands.key import renewal as key_renewal
 from tallystick_cli.support import keyring

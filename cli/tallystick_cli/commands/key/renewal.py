@@ -16,7 +16,7 @@ import typer
 from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument, KeyRefused
 from tallystick.keys.keyfile import KeyFile, existing_or_new, read_key_file, write_key_file
 from tallystick.keys.protected import AgentKey, EncryptedKey
-from tallystick.profile_files import find_key
+from tallystick.profile import find_key
 from tallystick_cli.support import keyring
 from tallystick_cli.support.options import MAX_DAYS, Options, approval_message
 from tallystick_cli.support.session import Session

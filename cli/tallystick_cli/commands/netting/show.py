@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from tallystick.errors import TallystickError
-from tallystick.profile_files import PATH_VARIABLE
+from tallystick.profile import PATH_VARIABLE
 from tallystick.reading.netting_state import NettingState, position_of
 from tallystick.texts.escaping import for_terminal
 from tallystick_cli.commands.netting.reports import (

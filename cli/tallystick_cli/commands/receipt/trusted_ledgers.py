@@ -11,8 +11,7 @@ from pathlib import Path
 
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, known_histories
 from tallystick.errors import ConfigurationError
-from tallystick.profile_fast_path import load_settings
-from tallystick.profile_files import find_profile
+from tallystick.profile import find_profile, load_profile
 from tallystick_cli.support.address_book import (
     FILE_NAME,
     AccountEntry,
@@ -45,7 +44,7 @@ class TrustedLedgers:
         self.given = [read_genesis(path) for path in genesis]
         self._introduced = known_histories(self.directory)
         try:
-            self._own = load_settings(profile).read_genesis()
+            self._own = load_profile(profile).read_genesis()
         except ConfigurationError as error:
             if not self.given and found is None and not misspelt_variable(os.environ):
                 advice = "Pass the ledger's genesis file with --genesis. That needs no profile."

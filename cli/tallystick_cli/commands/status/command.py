@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.profile_files import find_profile
+from tallystick.profile import find_profile
 from tallystick.reading.node_health import NodeCapacity
 from tallystick.reading.node_status import NodeStatus
 from tallystick_cli.commands.status.renewals_due import renewals_due
