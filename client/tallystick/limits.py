@@ -43,11 +43,11 @@ MAX_IN_FLIGHT_BYTES: Final = MESSAGES_IN_FLIGHT * MAX_MESSAGE_BYTES + (256 << 10
 # size of 32 MiB: about 87,000 refunds.
 MAX_PARKED_MESSAGES: Final = 1_024
 MAX_PARKED_BYTES: Final = 32 << 10
-# A persistent stream (transport/persistent_stream.py) is used for a message sent within the idle
-# time of a response, and closes after that much idle time. Nodes give calls one minute to finish
-# when they close a connection.
-LINE_IDLE_S: Final = 1.0
-LINE_LIFE_S: Final = 45.0
+# A direct connection is opened once two submissions follow each other within this time. A single
+# payment would not make up for its handshake.
+FREQUENT_SUBMISSIONS_S: Final = 1.0
+# The pause after a direct connection has failed to open or to respond. gRPC serves meanwhile.
+LINK_RETRY_S: Final = 60.0
 # The idle timeout of a direct connection (transport/direct_connection.py). The nodes' is five
 # minutes.
 LINK_IDLE_S: Final = 60.0

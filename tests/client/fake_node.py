@@ -325,7 +325,7 @@ class FakeNode:
     port: int = 0
     manners: deque[Manner] = field(default_factory=deque)
     messages: list[bytes] = field(default_factory=list)
-    streams: int = 0  # currently open
+    announcement: tuple[tuple[str, str], ...] = ()  # the metadata of its unary Submit responses
     reads: int = 0
     fail_reads: int = 0
     read_clock_skew_ns: int = 0
@@ -393,7 +393,7 @@ class FakeNode:
             }
             | {
                 "Submit": grpc.unary_unary_rpc_method_handler(
-                    self._submit,
+                    self._submit_unary,
                     request_deserializer=wire.decode_submit_request,
                     response_serializer=wire.encode_submit_response,
                 ),
@@ -426,16 +426,17 @@ class FakeNode:
             return self._not_leader()
         return self.cluster.ledger.submit(message)
 
+    async def _submit_unary(self, message: bytes, context: Context) -> wire.SubmitResponse:
+        response = await self._submit(message, context)
+        if self.announcement:
+            await context.send_initial_metadata(self.announcement)
+        return response
+
     async def _submit_stream(
         self, requests: AsyncIterator[bytes], context: Context
     ) -> AsyncIterator[wire.SubmitResponse]:
-        self.streams += 1
-        try:
-            async for message in requests:
-                yield await self._submit(message, context)
-        finally:
-            self.streams -= 1
-            self.arrived.set()
+        async for message in requests:
+            yield await self._submit(message, context)
 
     async def _misbehave(
         self, manner: Manner, message: bytes, context: Context

@@ -11,7 +11,7 @@ import asyncio
 import itertools
 from base64 import b64encode
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextvars import Context, copy_context
 from typing import Any, Final
 
@@ -190,8 +190,9 @@ class Call:
 class _Answered:
     """The result of a unary call, which can be awaited once."""
 
-    def __init__(self, work: Coroutine[Any, Any, Any]) -> None:
-        self._work = work
+    def __init__(self, call: Call, timeout_s: float | None) -> None:
+        self._work = call.answer(timeout_s)
+        self.initial_metadata = call.initial_metadata
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._work.__await__()
@@ -331,7 +332,7 @@ class Channel:
         def call(request: Any, *, timeout: float | None = None, metadata: Any = ()) -> _Answered:
             made = Call(self, path, request_serializer, response_deserializer, metadata)
             made.send(request)
-            return _Answered(made.answer(timeout))
+            return _Answered(made, timeout)
 
         return call
 

@@ -1,8 +1,8 @@
 """Direct TLS connections to nodes: a fast path for submissions that bypasses gRPC.
 
-A persistent stream (persistent_stream.py) advertises the node's port for direct connections. These
-cost both sides much less than gRPC, so small messages use one as soon as it is open. If none can be
-opened, for example behind a proxy or a firewall, gRPC is used as before.
+The responses to unary Submit calls announce the node's port for direct connections. These cost both
+sides much less than gRPC, so small messages use one as soon as it is open. If none can be opened,
+for example behind a proxy or a firewall, gRPC is used as before.
 
 Each frame is a four-byte length and a message: envelopes in one direction, and one `SubmitResponse`
 per message, in order, in the other. The node presents the same certificate as on its gRPC port.
@@ -15,11 +15,12 @@ import asyncio
 import concurrent.futures.thread  # noqa: F401 - asyncio would import these two on the event loop
 import encodings.idna  # noqa: F401
 import math
+import re
 import ssl
 from collections import deque
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import NoReturn, cast
+from typing import Final, NoReturn, cast
 
 import grpc
 import grpc.aio
@@ -31,6 +32,10 @@ from tallystick_proto.transport.framing import LENGTH_BYTES, FrameDecoder
 from tallystick_proto.transport.tls import SecureTransport
 
 Answering = asyncio.Future[wire.SubmitResponse]
+
+_PORT: Final = re.compile("[0-9]{1,5}")
+_MAX_PORT: Final = 65_535
+_RAFT_ID: Final = re.compile("[0-9]{1,20}")
 
 
 @dataclass(slots=True)
@@ -161,6 +166,15 @@ class DirectConnection(asyncio.Protocol):
         else:
             self._has_answered, self.never_responded = True, False
             asked.end(response)
+
+
+def announced_port(metadata: grpc.aio.Metadata) -> tuple[int, str] | None:
+    """Returns the port in a Submit response's metadata, and the TLS name to expect there."""
+    # In older versions of grpcio, `dict` takes the pairs of a `Metadata` for its keys.
+    values = dict(iter(metadata or ()))
+    port, raft_id = str(values.get(wire.LINKS_KEY)), str(values.get(wire.LINKS_NODE_KEY))
+    is_valid = _PORT.fullmatch(port) and int(port) <= _MAX_PORT and _RAFT_ID.fullmatch(raft_id)
+    return (int(port), f"node-{raft_id}") if is_valid else None
 
 
 async def open_direct_connection(

@@ -12,7 +12,7 @@ returns, so only later failures leave an outcome unknown.
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Generic, TypeVar, cast
@@ -25,11 +25,11 @@ from tallystick import limits
 from tallystick.results import OUTCOME
 from tallystick.transport.direct_connection import (
     DirectConnection,
+    announced_port,
     open_direct_connection,
     raise_rpc_error,
 )
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
-from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
 from tallystick.transport.tls_failures import TlsFailure, tls_failure
 from tallystick.transport.transfer_watch import TransferWatch
 from tallystick_ledger.codes import Code
@@ -130,7 +130,7 @@ class NotConnected(Exception):  # noqa: N818 - a public name; never leaves the S
 
 
 class Node:
-    """The connections to one node: its gRPC channel, persistent stream and direct TLS connection.
+    """The connections to one node: its gRPC channel and its direct TLS connection.
 
     Use it only from the event loop that first uses it. A call in progress keeps its connection even
     if the channel is replaced.
@@ -171,9 +171,8 @@ class Node:
         self._channel = dial(address, credentials, name)
         self.watch = TransferWatch(partial(dial, address, credentials, name))
         self._led_s = -math.inf  # when it last responded to a large message as the leader
-        self._persistent_stream = PersistentStream(self.submit_stream, self._on_direct_port)
+        self._submitted_s = -math.inf  # when it last responded to a submission over gRPC
         self._direct_connection: DirectConnection | None = None
-        self._direct_name = ""  # the node name that the direct connection verified, if any
         self._direct_task: asyncio.Task[None] | None = None
         self._no_direct_until_s = -math.inf
         self._calls = 0  # in progress
@@ -235,60 +234,52 @@ class Node:
             return await self._await_response(
                 cast("DirectConnection", self._direct_connection).send(message, timeout_s)
             )
-        stream = self._persistent_stream
-        if stream.is_worthwhile:
-            with suppress(StreamUnavailable):
-                return await self._await_submit(stream, stream.call(message, timeout_s))
-        call: grpc.aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]
-        call = self._channel.unary_unary(
+        submit: grpc.aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]
+        submit = self._channel.unary_unary(
             wire.SUBMIT_METHOD,
             request_serializer=wire.encode_submit_request,
             response_deserializer=wire.decode_submit_response,
         )
-        return await self._await_submit(stream, call(message, timeout=timeout_s))
+        call = submit(message, timeout=timeout_s)
+        response = await self._await_response(call)
+        previous_s, self._submitted_s = self._submitted_s, self._loop.time()
+        if self._submitted_s - previous_s < limits.FREQUENT_SUBMISSIONS_S:
+            self._on_announcement(await call.initial_metadata())
+        return response
 
     def can_send_directly(self, size_bytes: int) -> bool:
         return self._direct_connection is not None and self._direct_connection.can_send(size_bytes)
 
-    async def _await_submit(
-        self, stream: PersistentStream, call: Awaitable[wire.SubmitResponse]
-    ) -> wire.SubmitResponse:
-        answer = await self._await_response(call)
-        stream.on_response()
-        return answer
-
-    def _on_direct_port(self, port: int, name: str) -> None:
-        """Opens a direct connection to the port that the node advertised, if possible."""
+    def _on_announcement(self, metadata: grpc.aio.Metadata) -> None:
+        """Opens a direct connection to the port that the node has announced, if possible."""
         if self._direct_task is not None and not self._direct_task.done():
             return
-        if asyncio.get_running_loop().time() < self._no_direct_until_s:
+        if self._loop.time() < self._no_direct_until_s or not isinstance(self._tls, bytes):
             return
-        if isinstance(self._tls, bytes) and not proxy_variable(self.address):
-            self._direct_name = self._name or name
-            connection = self._open_direct(port, self._tls)
-            self._direct_task = asyncio.get_running_loop().create_task(connection)
+        if (announced := announced_port(metadata)) and not proxy_variable(self.address):
+            port, name = announced
+            connection = self._open_direct(port, self._tls, self._name or name)
+            self._direct_task = self._loop.create_task(connection)
 
-    async def _open_direct(self, port: int, tls: bytes) -> None:
+    async def _open_direct(self, port: int, tls: bytes, name: str) -> None:
         """Opens a direct connection, and closes it if this task is cancelled."""
-        with suppress(OSError, ValueError):  # includes ssl.SSLError and TimeoutError
-            self._direct_connection = connection = await open_direct_connection(
-                self.address, port, tls, self._direct_name
-            )
-            try:
-                await connection.ended.wait()
-            finally:
-                connection.end()
-                if connection.never_responded:  # probably another service or a middlebox
-                    now_s = asyncio.get_running_loop().time()
-                    self._no_direct_until_s = now_s + limits.LINK_IDLE_S
+        try:
+            connection = await open_direct_connection(self.address, port, tls, name)
+        except (OSError, ValueError):  # includes ssl.SSLError and TimeoutError
+            self._no_direct_until_s = self._loop.time() + limits.LINK_RETRY_S
+            return
+        self._direct_connection = connection
+        try:
+            await connection.ended.wait()
+        finally:
+            connection.end()
+            if connection.never_responded:  # probably another service or a middlebox
+                self._no_direct_until_s = self._loop.time() + limits.LINK_RETRY_S
 
     def follow_leader_hint(self) -> None:
         """Records a NOT_LEADER response."""
         self._should_reconnect = True
         self._led_s = -math.inf
-        if not self._direct_name:
-            # It may lead to another node of the same host. No new one opens until it has idled out.
-            self._direct_connection = None
 
     def try_another(self) -> None:
         """Reconnects if the node could not help, so that a load balancer can pick another."""
@@ -296,8 +287,7 @@ class Node:
             self.open(self._tls)
 
     def drop_connections(self) -> None:
-        """Closes the node's persistent gRPC stream and its direct TLS connection."""
-        self._persistent_stream.end()
+        """Closes the node's direct TLS connection."""
         if self._direct_task is not None:
             self._direct_task.cancel()
         if self._direct_connection is not None:
@@ -431,7 +421,6 @@ class Node:
         """Replaces the gRPC channel with a new one that trusts the CA certificates in `tls`."""
         self._tls = tls
         self.drop_connections()
-        self._persistent_stream = PersistentStream(self.submit_stream, self._on_direct_port)
         self._channel = dial(self.address, tls, self._name)
         self.watch = TransferWatch(partial(dial, self.address, tls, self._name))
         self._led_s = -math.inf

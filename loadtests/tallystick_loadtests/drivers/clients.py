@@ -15,7 +15,7 @@ from typing import Final
 from grpc import aio
 
 from tallystick.transport.direct_connection import open_direct_connection
-from tallystick_loadtests.connection import TargetCluster, submit_stream
+from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.drivers.grpc_connection import GrpcConnection
 from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.profiles import CLIENT_COUNT, SHAPES, UNBATCHED_CLIENTS, Profile
@@ -73,7 +73,9 @@ class ClientsDriver:
 
     async def _direct_port(self, address: str) -> int:
         async with self.target.channel(address) as channel:
-            metadata = await submit_stream(channel).initial_metadata()
+            call = channel.unary_unary(wire.SUBMIT_METHOD)(b"", timeout=TIMEOUT_S)
+            await call  # an empty message is refused, but its response announces the port
+            metadata = await call.initial_metadata()
         return int(metadata[wire.LINKS_KEY])
 
     async def _pay(self, client: int, send: Send, pacer: Pacer) -> None:

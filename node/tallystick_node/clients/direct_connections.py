@@ -1,7 +1,7 @@
 """Accepts envelopes from clients over direct TLS connections, bypassing gRPC.
 
-For a small payment, gRPC costs both ends more time than the payment itself. SubmitStream therefore
-advertises this port (`LINKS_KEY`), and an SDK that can reach it sends its small messages here. All
+For a small payment, gRPC costs both ends more time than the payment itself. Submit therefore
+announces this port (`LINKS_KEY`), and an SDK that can reach it sends its small messages here. All
 other traffic, and all other clients, use gRPC.
 
 The framing is the same as between nodes (peers/direct_connections.py): envelopes in one direction,
@@ -76,7 +76,7 @@ class DirectConnections:
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
-        """The gRPC metadata that advertises the port, and the node to expect there."""
+        """The gRPC metadata that announces the port, and the node to expect there."""
         return (LINKS_KEY, str(self.port)), (LINKS_NODE_KEY, str(self._identity.raft_id))
 
     def open(self, address: str) -> None:

@@ -35,7 +35,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 class LedgerService(ReadService):
     """Implements the RPCs for submitting and looking up envelopes and node status.
 
-    SubmitStream advertises `direct_connections` to the SDK. `status` omits the state digest,
+    Submit announces `direct_connections` to the SDK. `status` omits the state digest,
     and `digests` includes it. `nodes` returns the node table, with all addresses.
     """
 
@@ -53,12 +53,13 @@ class LedgerService(ReadService):
     # -- writes ----------------------------------------------------------------------------------
 
     async def submit(self, message: bytes, context: SubmitContext) -> wire.SubmitResponse:
-        return await self.pipeline.submit(message, context.peer())
+        response = await self.pipeline.submit(message, context.peer())
+        if self.direct_connections.port:  # only now, so that the headers share the response's write
+            await context.send_initial_metadata(self.direct_connections.metadata)
+        return response
 
     async def submit_stream(self, messages: AsyncIterator[bytes], context: SubmitContext) -> None:
         del messages
-        if self.direct_connections.port:
-            await context.send_initial_metadata(self.direct_connections.metadata)
         await SubmitStream(self.pipeline, context).serve()
 
     # -- reads -----------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ SERVICE: Final = "tallystick.v1.Ledger"
 SUBMIT_METHOD: Final = f"/{SERVICE}/Submit"
 SUBMIT_STREAM_METHOD: Final = f"/{SERVICE}/SubmitStream"
 
-# The `SubmitStream` metadata key that advertises the node's port for direct TLS connections.
+# The key in a Submit response's metadata that announces the node's port for direct TLS connections.
 LINKS_KEY: Final = "tallystick-links"
 # The key for the node's Raft ID beside it. Through a port mapping, the port may be another node's.
 LINKS_NODE_KEY: Final = "tallystick-links-node"

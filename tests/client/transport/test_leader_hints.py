@@ -1,16 +1,14 @@
 """The SDK finds the leader through its endpoints, whatever addresses the nodes name."""
 
 from itertools import cycle
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import FakeNode
 from tests.client.relay import Relay
 
-from tallystick import AsyncClient, TallystickError, limits
+from tallystick import AsyncClient, TallystickError
 from tallystick.results import OUTCOME
-from tallystick.transport.persistent_stream import PersistentStream
 from tallystick_ledger.codes import Code
 from tallystick_proto.transport import wire
 
@@ -90,16 +88,3 @@ async def test_node_hinting_at_its_own_alias_does_not_trap_the_client(
             lambda _: wire.SubmitResponse(outcome, leader=wire.LeaderHint(3, next(hints))),
         )
         await pay(market, hostile, leader)
-
-
-async def test_a_stream_that_is_too_old_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "LINE_LIFE_S", -1.0)
-    response = wire.SubmitResponse(OUTCOME.pack(Code.OK, 0, 0, 0, 0))
-    call = Mock(write=AsyncMock(), read=AsyncMock(return_value=response))
-    call.initial_metadata = AsyncMock(return_value=())
-    opened = Mock(return_value=call)
-    stream = PersistentStream(opened, lambda *_: None)
-    for count in (1, 2):
-        await stream.call(b"", 1)
-        assert (opened.call_count, call.cancel.call_count) == (count, count - 1)
-    stream.end()

@@ -52,7 +52,6 @@ async def until_linked(client: AsyncClient) -> DirectConnection:
     return link
 
 
-@pytest.mark.extended
 async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, _, client):
         link = await until_linked(client)
@@ -291,7 +290,6 @@ async def test_node_stops_cleanly_right_after_client_disconnects(tmp_path: Path)
         client.link._transport._connection = Gone(client.link._transport._connection)
 
 
-@pytest.mark.extended
 async def test_client_falls_back_to_grpc_without_direct_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -300,7 +298,7 @@ async def test_client_falls_back_to_grpc_without_direct_connection(
         assert not node.direct_connections.port
         for _ in range(4):
             await make_principals(client)
-        assert client._connection.pool.target._direct_connection is None
+        assert client._connection.pool.target._direct_task is None
 
 
 async def test_direct_connection_verifies_node_certificate(tmp_path: Path) -> None:

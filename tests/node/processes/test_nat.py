@@ -14,7 +14,6 @@ from tests.cluster.nodes import Nodes, nodes_in
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.errors import InsufficientFunds, OutcomeUnknown
 from tallystick.transport.direct_connection import DirectConnection, open_direct_connection
-from tallystick_proto.transport import wire
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
@@ -69,9 +68,8 @@ async def test_payments_continue_through_three_leader_changes(stopped: Nodes, se
         assert client.endpoints == tuple(outside)
 
 
-@pytest.mark.parametrize("is_old_node", [False, True])
 async def test_client_handles_a_direct_connection_that_reaches_a_follower(
-    nodes: Nodes, monkeypatch: pytest.MonkeyPatch, is_old_node: bool
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     layout, leader = nodes.layout, nodes.leader()
     follower = next(each for each in nodes.raft_ids if each != leader)
@@ -85,11 +83,9 @@ async def test_client_handles_a_direct_connection_that_reaches_a_follower(
         return link
 
     monkeypatch.setattr("tallystick.transport.nodes.open_direct_connection", mapped)
-    if is_old_node:
-        monkeypatch.setattr(wire, "LINKS_NODE_KEY", "not-sent")
     async with AsyncClient(
         layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
     ) as client:
         for number in range(1, 30):
             await client.principals.register(SigningKey(bytes([number]) * 32), deadline_s=15)
-    assert attempts[0] is is_old_node
+    assert attempts == [False], "the certificate names another node, and the client waits to retry"
