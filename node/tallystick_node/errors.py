@@ -147,11 +147,19 @@ class ArchiveNeededError(ArchiveUnavailableError):
     """A read needs the archive, and can be repeated as an `ArchiveJob`."""
 
 
-class UnauthenticatedError(NodeError):
+class AccessError(NodeError):
+    """A read is denied. `metadata` has its reason code for the client, if there is one."""
+
+    def __init__(self, message: str, metadata: tuple[tuple[str, str], ...] = ()) -> None:
+        super().__init__(message)
+        self.metadata = metadata
+
+
+class UnauthenticatedError(AccessError):
     """A read has no valid token from an active key."""
 
 
-class DeniedError(NodeError):
+class DeniedError(AccessError):
     """The caller is authenticated, but its key never permits this request."""
 
 

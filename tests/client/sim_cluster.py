@@ -45,10 +45,9 @@ from tallystick_proto.transport import wire
 RETRY_AFTER_MS: Final = 20
 
 
-def rpc_error(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
+def rpc_error(code: grpc.StatusCode, details: str, trailing: Any = ()) -> grpc.aio.AioRpcError:
     """Builds an error like the ones that gRPC raises."""
-    empty = grpc.aio.Metadata()
-    return grpc.aio.AioRpcError(code, empty, empty, details)
+    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(*trailing), details)
 
 
 @dataclass(slots=True, eq=False)
@@ -374,8 +373,8 @@ class _Call:
     def invocation_metadata(self) -> tuple[tuple[str, bytes], ...]:
         return () if self.token is None else ((METADATA_KEY, self.token),)
 
-    async def abort(self, code: grpc.StatusCode, details: str, *_: object) -> NoReturn:
-        raise rpc_error(code, details)
+    async def abort(self, code: grpc.StatusCode, details: str, trailing: Any = ()) -> NoReturn:
+        raise rpc_error(code, details, trailing)
 
 
 class StreamedRead:

@@ -35,6 +35,7 @@ class Refused(Exception):  # noqa: N818 - what happened
     def __init__(self, error: aio.AioRpcError) -> None:
         self.code = error.code()
         self.details = error.details() or ""
+        self.metadata = dict(iter(error.trailing_metadata()))
         super().__init__(f"{self.code}: {self.details}")
 
 

@@ -64,7 +64,6 @@ EXCEPTIONS: Final = {
     # One caller needs each of these, and a node gives it no more than any other client.
     "cross_ledger.history_search": ("top_up/debits", "searches a history on two nodes"),
     "reading.change_pages.ChangeQuery": ("ledger_connections", "streams records with cursors"),
-    "reading.read_requests.CLOCKS_DIFFER": ("routes", "tells skew from a bad setting"),
     "client._delegation_chain": ("customers/ledger_reads", "reads the keys above a SPEND key"),
     "client._connection": (
         "top_up/debits ledger_connections billing/ledger_health customers/enrolment",

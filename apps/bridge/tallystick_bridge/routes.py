@@ -25,7 +25,6 @@ from tallystick import (
     Signer,
     UnitRow,
 )
-from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits
 from tallystick_bridge.ledger_connections import Ledger
@@ -385,6 +384,6 @@ def _setting_errors(settings: Settings, place: str) -> Iterator[None]:
         yield
     except (InvalidArgument, AccessDenied) as error:
         # clock skew is not a settings error, and may be temporary
-        if CLOCKS_DIFFER in error.details:
+        if isinstance(error, AccessDenied) and error.is_token_invalid:
             raise
         raise ConfigurationError(f"{settings.file}: {place}: {error.details}") from error

@@ -13,7 +13,6 @@ import typer
 
 from tallystick import Client
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
-from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.texts.escaping import for_terminal
 from tallystick_admin.backup.archive.archiver import Archiver
 from tallystick_admin.backup.archive.files import Backup
@@ -107,7 +106,7 @@ class Follower:
 def is_final(error: Exception) -> bool:
     """Returns whether trying again cannot help. A wrong clock may be corrected meanwhile."""
     if isinstance(error, AccessDenied):
-        return CLOCKS_DIFFER not in error.details
+        return not error.is_token_invalid
     return isinstance(error, ConfigurationError | LedgerForked)
 
 

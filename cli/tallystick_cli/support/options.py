@@ -6,7 +6,6 @@ it is stored next to the profile.
 """
 
 import os
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -37,8 +36,6 @@ _BY_SCOPE = "a key of scope"
 _PARTY = "the party that must sign the command"
 _NAMED_KEYS = 10
 _ANSWER_WITHIN_S: Final = 5.0
-# Matches the principal in a node's access-denied message.
-_BELONGS_TO: Final = re.compile("this key belongs to ([0-9a-f]{32})")
 # Upper bound that fits the ledger's nanosecond timestamps. The ledger enforces shorter limits.
 MAX_DAYS: Final = 100_000
 MAX_SECONDS: Final = MAX_DAYS * 86_400
@@ -351,8 +348,7 @@ def _look_up_principal(client: Client) -> PrincipalId | None:
     try:
         client.get_envelope(EnvelopeId(NO_ID), deadline_s=_ANSWER_WITHIN_S)
     except AccessDenied as error:
-        found = _BELONGS_TO.search(error.details)
-        return PrincipalId(bytes.fromhex(found[1])) if found else None
+        return error.key_principal
     except ConnectionFailed:
         return None
     return None

@@ -149,9 +149,17 @@ class ArchiveUnavailable(ConnectionFailed):
 
 
 class AccessDenied(TallystickError):  # noqa: N818 - a public name
-    """The caller is not authenticated, or not authorized to make this request."""
+    """The caller is not authenticated, or not authorized to make this request.
+
+    Attributes:
+        is_token_invalid: Whether the node refused the read token itself, usually because the clocks
+            differ. The key may be fine.
+        key_principal: The key's own principal, if the request has named another. Otherwise None.
+    """
 
     code = "ACCESS_DENIED"
+    is_token_invalid: bool = False
+    key_principal: PrincipalId | None = None
     summary = "This is not allowed."
     default_advice = "Use a key of the owning principal, or an AUDIT key."
 

@@ -86,8 +86,6 @@ from tallystick_proto.v1 import ledger_pb2
 
 _LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
 _LEAST_TOKEN_LIFE_S: Final = limits.READ_TOKEN_LIFETIME_S - limits.READ_TOKEN_REUSE_S
-# In a node's message when clock skew invalidates a token.
-CLOCKS_DIFFER: Final = "token is not good"
 _TIMER_SLACK_S: Final = 0.005  # a timer can fire this much before the deadline
 
 _Row = TypeVar("_Row", bound=Row)
@@ -545,4 +543,4 @@ class Reader:
 
 
 def _is_clock_refusal(error: TallystickError) -> bool:
-    return isinstance(error, AccessDenied) and CLOCKS_DIFFER in error.details
+    return isinstance(error, AccessDenied) and error.is_token_invalid

@@ -51,7 +51,7 @@ from tallystick.reading.envelope_lookup import (
     envelope_request,
     lookup_outcome,
 )
-from tallystick.reading.read_requests import CLOCKS_DIFFER, Reader
+from tallystick.reading.read_requests import Reader
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, ReadMethod, Response
@@ -416,7 +416,7 @@ def _is_consistent(denied: AccessDenied, verdict: Verdict) -> bool:
     call = denied.__cause__
     if not isinstance(call, grpc.aio.AioRpcError) or call.code() is not _UNAUTHENTICATED:
         return True
-    if CLOCKS_DIFFER in (call.details() or "") or not isinstance(verdict, Receipt):
+    if denied.is_token_invalid or not isinstance(verdict, Receipt):
         return False
     return all(result.code in _KEY_OVER for _, result in verdict.refusals)
 

@@ -49,6 +49,7 @@ from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
 from tallystick.transport.clock_jumps import JumpReports, node_clock_jumped
+from tallystick.transport.denials import access_denied
 from tallystick.transport.grpc_channels import proxy_advice
 from tallystick.transport.leader_search import LeaderSearch
 from tallystick.transport.transfer_watch import SLOW_LINK
@@ -100,7 +101,6 @@ _ID_LIMIT_ADVICE: Final = (
 )
 NEEDS_ARCHIVE: Final = "The nodes have not been able to read the old payment from their archive."
 _ARCHIVE_ADVICE: Final = "Retry later, or ask the operators to check the nodes' archive."
-_UNKNOWN_ADVICE: Final = "Use a key that is registered and active, and check this machine's clock."
 # gRPC's text for an oversized message, on either side. Another node would fail the same way.
 _TOO_LARGE: Final = "message larger than max"
 _SIZE_ADVICE: Final = (
@@ -359,10 +359,8 @@ def record_rpc_failure(
 
 def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
     message = f"{address}: {error.code().name} {error.details() or ''}".strip(" .") + "."
-    if error.code() is grpc.StatusCode.UNAUTHENTICATED:
-        return AccessDenied(message, advice=_UNKNOWN_ADVICE)
-    if error.code() is grpc.StatusCode.PERMISSION_DENIED:
-        return AccessDenied(message)
+    if error.code() in {grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED}:
+        return access_denied(error, message)
     if error.code() in _NOT_UNDERSTOOD:
         return ProtocolError(message)
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and _TOO_LARGE in message:

@@ -53,6 +53,7 @@ from tallystick_ledger.state_rows import AccountRow, KeyRow, KeyStatus, MandateR
 from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.errors import DeniedError, UnauthenticatedError
 from tallystick_node.limits import CACHED_READERS, MAX_READ_ROWS
+from tallystick_proto.transport.denials import PRINCIPAL_KEY, REASON_KEY, Reason
 
 _LEDGER: Final = "/tallystick.v1.Ledger/"
 _IDEMPOTENCY: Final = "/tallystick.v1.Idempotency/"
@@ -293,9 +294,8 @@ def require_account_reader(reader: Reader) -> None:
 def require_principal_reader(reader: Reader, principal: bytes) -> None:
     require_account_reader(reader)
     if not may_read_limits(reader, principal):
-        raise DeniedError(
-            "only a principal's own keys and AUDIT keys can read its data; this key belongs to "
-            f"{reader.principal.hex()}"  # released commands parse "this key belongs to ID"
+        raise _other_principal(
+            reader, "only a principal's own keys and AUDIT keys can read its data"
         )
 
 
@@ -307,10 +307,16 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
     if reader.scope not in _OF_ENVELOPES:
         raise DeniedError(f"a key of scope {_name(reader.scope)} cannot read envelopes")
     if principal is not None and not may_read_envelope(reader, principal):
-        raise DeniedError(
-            "only the signing principal's keys and AUDIT keys can read an envelope; this key "
-            f"belongs to {reader.principal.hex()}"
+        raise _other_principal(
+            reader, "only the signing principal's keys and AUDIT keys can read an envelope"
         )
+
+
+def _other_principal(reader: Reader, rule: str) -> DeniedError:
+    # Commands of 0.12.0 parse "this key belongs to ID" instead of the metadata.
+    own = reader.principal.hex()
+    metadata = (REASON_KEY, Reason.OTHER_PRINCIPAL.value), (PRINCIPAL_KEY, own)
+    return DeniedError(f"{rule}; this key belongs to {own}", metadata)
 
 
 def require_quota_reader(reader: Reader, principal: bytes) -> None:

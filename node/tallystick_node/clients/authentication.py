@@ -38,6 +38,7 @@ from tallystick_node.clients.access import RULES, Reader, TokenRequirement, look
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.grpc_call import Call
 from tallystick_node.errors import (
+    AccessError,
     ArchiveUnavailableError,
     AuditLogError,
     DamagedLogError,
@@ -48,6 +49,7 @@ from tallystick_node.errors import (
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import CACHED_READERS, MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_is_valid
+from tallystick_proto.transport.denials import REASON_KEY, Reason
 
 _HINT: Final = (
     "sign this call with a registered key, and send the read token in the gRPC metadata "
@@ -63,7 +65,6 @@ _FAILED: Final = "the read failed on this node, whose log has the reason: ask an
 _STATUS: Final[dict[type[BaseException], grpc.StatusCode]] = {
     UnauthenticatedError: grpc.StatusCode.UNAUTHENTICATED,
     DeniedError: grpc.StatusCode.PERMISSION_DENIED,
-    AuditLogError: grpc.StatusCode.UNAVAILABLE,
 }
 
 # Clients reuse a token for a repeated read. Its expiry and its key are still checked each time.
@@ -157,13 +158,12 @@ class Authenticator:
             parsed = ReadToken.parse(token if isinstance(token, bytes) else b"")
             self._check_time(parsed)
         except TokenError as error:
-            # Released SDKs look for "token is not good" to tell this from a revoked key.
-            raise UnauthenticatedError(f"the read token is not good: {error}") from error
+            raise _invalid_token(str(error)) from error
         signed = signed_bytes(self.ledger_id, parsed.key, method, request, parsed.expires_at_ns)
         if not _is_signed(parsed.key, signed, parsed.signature):
-            raise UnauthenticatedError(
-                "the read token is not good: the signature does not match its key, this method, "
-                "these request bytes and this ledger"
+            raise _invalid_token(
+                "the signature does not match its key, this method, these request bytes and this "
+                "ledger"
             )
         return parsed.key
 
@@ -234,10 +234,11 @@ class Authenticator:
             raise error
         if isinstance(error, HistoryLostError):  # another node may still have a copy
             await abort(context, grpc.StatusCode.UNAVAILABLE, _LOST)
-        if not isinstance(error, UnauthenticatedError | DeniedError):
-            self.on_failure(error)
-        if type(error) in _STATUS:
-            await abort(context, _STATUS[type(error)], str(error))
+        if isinstance(error, AccessError):
+            await abort(context, _STATUS[type(error)], str(error), error.metadata)
+        self.on_failure(error)
+        if isinstance(error, AuditLogError):
+            await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
         message = _DAMAGED if isinstance(error, DamagedLogError) else _FAILED
         message = _ARCHIVED if isinstance(error, ArchiveUnavailableError) else message
         await abort(context, grpc.StatusCode.UNAVAILABLE, message)
@@ -276,6 +277,12 @@ class Authenticator:
         if token is TokenRequirement.REQUIRED and len(raw) <= MAX_READ_REQUEST_BYTES:
             caller.verify_token()
         return caller
+
+
+def _invalid_token(why: str) -> UnauthenticatedError:
+    # SDKs of 0.12.0 look for "token is not good" instead of the reason code.
+    message = f"the read token is not good: {why}"
+    return UnauthenticatedError(message, ((REASON_KEY, Reason.INVALID_TOKEN.value),))
 
 
 def _encode(response: Message) -> bytes:

@@ -77,13 +77,13 @@ async def test_a_refusal_of_the_key_is_final(market, asked, minutes, path):
     set_clocks(market, *minutes)
     with pytest.raises(AccessDenied) as caught:
         await market.client.accounts.balance(market.payer_account, signer=SigningKey(bytes(32)))
-    assert (asked, "token is not good" in caught.value.details) == (path, False)
+    assert (asked, caught.value.is_token_invalid) == (path, False)
 
 
 async def test_a_read_for_one_address_stays_there(market, asked):
     set_clocks(market, 2, 0, 0)
     request = ledger_pb2.GetAccountsRequest(ids=market.payer_account)
     reader, address = market.client._connection.reader, market.cluster.endpoints[0]
-    with pytest.raises(AccessDenied, match="token is not good"):
+    with pytest.raises(AccessDenied) as caught:
         await reader.ask_node(address, GET_ACCOUNTS, request, 5, market.payer.key)
-    assert asked == [0]
+    assert (asked, caught.value.is_token_invalid) == ([0], True)

@@ -411,10 +411,14 @@ def test_follow_survives_errors_and_reports_only_good_rounds(ledger, path, monke
     assert "retrying in 20 s: only 0 nodes are reachable" in down
 
 
+EXPIRED_TOKEN = AccessDenied("The read token has expired.")
+EXPIRED_TOKEN.is_token_invalid = True
+
+
 @pytest.mark.parametrize(
     ("error", "advice"),
     [
-        (AccessDenied("The read token is not good: it expired."), "Check this machine's clock."),
+        (EXPIRED_TOKEN, "Check this machine's clock."),
         (
             OSError(errno.ENOSPC, "No space left on device"),
             "device. Make room in TMPDIR (/scratch)",

@@ -76,8 +76,10 @@ def test_envelope_lookup_requires_matching_principal_and_scope(scope: Scope) -> 
     if scope is Scope.AUDIT:
         access.require_envelope_reader(reader, BOB)
     else:
-        with pytest.raises(DeniedError, match=f"this key belongs to {ALICE.hex()}"):
+        with pytest.raises(DeniedError, match=f"this key belongs to {ALICE.hex()}") as denied:
             access.require_envelope_reader(reader, BOB)
+        codes = {"tallystick-reason": "other_principal", "tallystick-principal": ALICE.hex()}
+        assert dict(denied.value.metadata) == codes
 
 
 def test_error_shows_unknown_scope_as_number() -> None:
@@ -173,7 +175,9 @@ async def test_authentication_audit_logging_and_errors_of_a_call(
 
 
 def test_an_auditor_that_is_revoked_during_its_call_is_still_logged() -> None:
-    node = Mock(reader=Mock(side_effect=[Reader(ALICE, Scope.AUDIT), UnauthenticatedError()]))
+    node = Mock(
+        reader=Mock(side_effect=[Reader(ALICE, Scope.AUDIT), UnauthenticatedError("revoked")])
+    )
     caller = Caller(node, "", b"", None, KEY)
     caller.reader()
     assert caller.auditor() == KEY

@@ -150,7 +150,8 @@ async def test_invalid_token_is_unauthenticated(
     request = pb.GetAccountsRequest(ids=world.alice.account).SerializeToString()
     with pytest.raises(Refused, match=complaint) as caught:
         await world.call(METHOD, request, spoil(world, request))
-    assert "token is not good" in str(caught.value)  # released SDKs look for these words
+    assert "token is not good" in str(caught.value)  # SDKs of 0.12.0 look for these words
+    assert caught.value.metadata == {"tallystick-reason": "invalid_token"}
     assert caught.value.code is UNAUTHENTICATED
     assert await world.accounts(world.alice.owner.key, world.alice.account) != [b""]
 

@@ -21,7 +21,6 @@ from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.limits import SUPPORTED_ROUND_TRIP_S
 from tallystick.reading.node_health import HealthDetails, NodeHealth
 from tallystick.reading.node_status import NodeStatus
-from tallystick.reading.read_requests import CLOCKS_DIFFER
 from tallystick.transport.tls_failures import TlsFailure
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.operators import capacity
@@ -137,7 +136,8 @@ def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
             health = client.health(address, with_details=True, deadline_s=_DEADLINE_S)
         except (AccessDenied, ConfigurationError) as error:
             why = "a registered OPERATE or AUDIT key is required (-k)"
-            found = replace(found, unchecked=_OTHER_TIME if CLOCKS_DIFFER in error.details else why)
+            is_clock = isinstance(error, AccessDenied) and error.is_token_invalid
+            found = replace(found, unchecked=_OTHER_TIME if is_clock else why)
             health = client.health(address, deadline_s=_DEADLINE_S)
         return replace(found, health=health, not_ready=health.not_ready)
     except TallystickError as error:
