@@ -236,7 +236,6 @@ class _Report:
         self.callbacks = Callbacks(
             progress=progress,
             on_verified=self._describe,
-            on_upgrade_needed=lambda: typer.echo(advice.UPGRADE_FIRST, err=True),
             on_long_copy=lambda: typer.echo(_LONG_COPY, err=True),
             confirm=self._confirm_data_loss,
         )
@@ -298,8 +297,6 @@ class _Report:
         plan = outcome.plan
         is_brief = not request.is_check and plan.stage in {Stage.CREATING, Stage.CREATED}
         data, facts = self._with_plan(outcome.verified, plan, is_brief=is_brief)
-        if not request.is_check:
-            data["needs_upgrade"] = plan.needs_proof or plan.has_earlier_proof
         facts += [("attested", f"by node {each}") for each in outcome.attested_by]
         summary = _describe_state(request, outcome)
         if created := outcome.created:

@@ -169,12 +169,9 @@ def test_the_nightly_check_says_who_can_restore():
     checked = run("restore left")
     keys = sorted(sorted(KEYS[x].public_key.hex() for x in each) for each in (("d", "d2"), "e"))
     assert sorted(checked["operators"].values()) == keys
-    assert (checked["operator_quorum"], checked["needs_upgrade"]) == (2, True)
-    assert "2 of 2 operators, with the key backups of 1 of the nodes 1, and a" in printed(
-        "restore left"
-    )
+    assert checked["operator_quorum"] == 2
+    assert "2 of 2 operators, with the key backups of 1 of the nodes 1" in printed("restore left")
     assert (checked["voters"], checked["voter_quorum"]) == ([1], 1)
-    assert not run("restore joined")["needs_upgrade"]
 
 
 @pytest.mark.parametrize(
@@ -193,7 +190,7 @@ def test_the_nightly_check_says_who_can_restore():
 def test_a_proof_is_added_only_if_genesis_keys_do_not_suffice(backup, names, needs_proof):
     for name in names:
         decide(backup, name, "--keep cluster/keep")
-    assert run(f"restore {backup} {NODE}")["needs_upgrade"] == needs_proof
+    run(f"restore {backup} {NODE}")
     (note,) = restored_decisions()
     assert isinstance(note, ProvedDecision) == needs_proof
 

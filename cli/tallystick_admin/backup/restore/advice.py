@@ -23,11 +23,6 @@ from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.governance.restore_terms import NodeList
 from tallystick_node.object_store.storage import NoConditionalWritesError
 
-UPGRADE_FIRST: Final = (
-    "Keys from the genesis do not suffice for this restore, so releases up to 0.6.0 cannot verify "
-    "it. Upgrade all nodes, gateways, relayers and backup jobs, and every program that follows "
-    "payments or checks checkpoints. Older SDKs can still pay."
-)
 _WITH_FILE: Final = "on this backup or on a copy with this RESTORED file"
 
 

@@ -161,14 +161,12 @@ class Callbacks:
 
     Attributes:
         on_verified: Called before anything is signed, and again if damage turns up later.
-        on_upgrade_needed: Called before an operator proof becomes necessary, or is used.
         on_long_copy: Called before a node copies more than its `keep_days`.
         confirm: Called with the plan that the operator is about to sign.
     """
 
     progress: Progress = lambda _: nullcontext(lambda _, __: None)
     on_verified: Callable[[Verified], None] = lambda _: None
-    on_upgrade_needed: Callable[[], None] = lambda: None
     on_long_copy: Callable[[], None] = lambda: None
     confirm: Callable[[Verified, Plan], None] = lambda _, __: None
 
@@ -365,8 +363,6 @@ class _Restore:
             plan = self._sign_with_all_nodes(verified, intent, ends)
         elif request.operator_key:
             plan = self._sign(verified, intent, request.operator_key)
-        elif plan.needs_proof and not plan.missing_operators:
-            self._callbacks.on_upgrade_needed()
         attested = plan.attested
         if request.signs or (plan.decision and not plan.missing_operators):
             plan = steps.attest(plan, cosigner_keys(self._key_directories()))
@@ -397,8 +393,6 @@ class _Restore:
         if signed is not plan:
             self._check_writes()
             verified.running.require_ledger_down(intent.absent)
-            if signed.needs_proof:
-                self._callbacks.on_upgrade_needed()
             self._callbacks.confirm(verified, signed)
         return signed
 

@@ -83,7 +83,6 @@ def _describe_parties(plan: Plan, *, is_brief: bool) -> tuple[dict[str, object],
     data: dict[str, object] = {
         "operators": operators,
         "operator_quorum": present.quorum,
-        "needs_upgrade": not plan.can_do_without_proof,
         "voters": sorted(present.voters),
         "voter_quorum": present.majority,
         "sufficient_nodes": {"count": count, "among": sorted(among)},
@@ -91,7 +90,6 @@ def _describe_parties(plan: Plan, *, is_brief: bool) -> tuple[dict[str, object],
     }
     who = f"{present.quorum} of {counted(len(operators), 'operator')}, with the key backups of "
     who += f"{count} of the nodes {', '.join(map(str, sorted(among)))}"
-    who += "" if plan.can_do_without_proof else ", and a release after 0.6.0"
     if count < len(members):
         who += f". Of {name_nodes(members)}, name each that does not take part with --absent"
     lines = [] if is_brief else [("can restore", who), ("limit", _fatal_losses(facts, needed))]

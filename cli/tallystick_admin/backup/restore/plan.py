@@ -138,16 +138,6 @@ class Plan:
     def uncreated(self) -> frozenset[int]:
         return self.nodes.participants - self.created
 
-    @property
-    def has_earlier_proof(self) -> bool:
-        return any(isinstance(each, ProvedDecision) for each in self.earlier)
-
-    @property
-    def can_do_without_proof(self) -> bool:
-        """Whether enough keys of the genesis are in office, and no earlier decision has a proof."""
-        operators = self.facts.present.operators
-        return not self.has_earlier_proof and _genesis_keys_suffice(self.facts, operators, ())
-
 
 def assess(facts: Facts) -> Plan:
     """Returns the plan that the last decision in `RESTORED` stands for.
