@@ -31,7 +31,6 @@ from tallystick.errors import (
     TooLate,
 )
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, write_key_file
-from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.text_files import read_json, read_text, write_text
 from tallystick_ledger.config.settings import format_validation_error
@@ -64,7 +63,6 @@ if TYPE_CHECKING:
 PLAN_FILE: Final = "marketplace.toml"
 JOURNAL_SUFFIX: Final = ".journal.json"
 _PRIVATE: Final = 0o600  # the journal reveals budgets, which are private on the ledger
-KEYS: Final = KEYS_DIRECTORY
 # The principal that registers the names, and the one that issues the units.
 MARKET: Final = "market"
 TREASURY: Final = "treasury"

@@ -5,7 +5,8 @@ from typing import Annotated
 
 import typer
 
-from tallystick.marketplace import JOURNAL_SUFFIX, KEYS, PLAN_FILE, Journal, Plan, SetUp, read_plan
+from tallystick.marketplace import JOURNAL_SUFFIX, PLAN_FILE, Journal, Plan, SetUp, read_plan
+from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import locked
 from tallystick_cli.support.address_book import AccountEntry, AddressBook, UnitEntry, require_unused
 from tallystick_cli.support.formatting import counted
@@ -46,7 +47,7 @@ def set_up(
         f"{counted(len(work.principals), 'principal')}, {counted(len(work.units), 'unit')}, "
         f"{counted(len(work.accounts), 'account')}; {counted(len(work.made), 'step')} "
         "completed in this run. "
-        f"Keys are in {opened.directory / KEYS}.",
+        f"Keys are in {opened.directory / KEYS_DIRECTORY}.",
     )
 
 
@@ -63,7 +64,7 @@ def apply_plan(opened: Session, plan: Plan, path: Path) -> SetUp:
     with locked(journal_path):  # concurrent runs would create the missing items twice
         journal = Journal.load(journal_path)
         _require_free_names(opened.book, plan, journal)
-        work = SetUp(opened.client, plan, journal, opened.directory / KEYS)
+        work = SetUp(opened.client, plan, journal, opened.directory / KEYS_DIRECTORY)
         try:
             work.run()
         finally:

@@ -7,9 +7,9 @@ per call makes the garbage collector run more often.
 """
 
 import logging
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from tallystick.base.connection import Connection
 from tallystick.errors import HoldExpired, HoldRefused, OutcomeUnknown, TallystickError
@@ -44,11 +44,6 @@ class ChargedHold(Protocol):
 
     def _format(self, amount: int) -> str:
         """Returns an amount with its unit, or "" if the unit is unknown."""
-
-    def _call_override(
-        self, record: PayeeRecord, payee: Signer
-    ) -> Coroutine[Any, Any, Receipt] | None:
-        """Passes a record to a program's own `capture` or `release`, if it has one."""
 
     def _on_closed(self) -> None:
         """Called once the ledger has closed the hold."""
@@ -190,7 +185,7 @@ class Charger:
             await self._price_waiting_report()
             cheaper = self.meter.latest if self.meter.cost < postponed.cost else postponed
             await self._capture_periodically(cheaper)
-        except Exception as error:  # noqa: BLE001 - an override may raise anything
+        except Exception as error:  # noqa: BLE001 - no error may end the release
             # CAPTURE_LOWERED means that a capture by ID has taken more, so the prompt is paid.
             if not (isinstance(error, HoldRefused) and _is_confirmed(error, Code.CAPTURE_LOWERED)):
                 _LOG.error("%s before its release failed: %s", charging(self.hold.id), error)
@@ -219,11 +214,7 @@ class Charger:
         settlement = Settlement(
             connection, record, self.payee, NO_DEADLINE, expires_at_ns, self._on_outcome
         )
-        override = self.hold._call_override(record, self.payee)  # noqa: SLF001 - of the protocol
-        if override is None:
-            settlement.send()
-        else:
-            settlement.follow(override)
+        settlement.send()
         self.captures.sending_on = connection.loop
         return settlement.result
 

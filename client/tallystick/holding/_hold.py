@@ -14,10 +14,10 @@ card, and prices them exactly as the ledger does.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
@@ -39,7 +39,6 @@ from tallystick.holding._prices_fast_path import ModelPrices, PriceCache
 from tallystick.holding._records_fast_path import ReserveRecord
 from tallystick.holding._renewal import HoldRenewer, charging
 from tallystick.holding._settlement import (
-    PayeeRecord,
     require_served_usage,
     require_source,
 )
@@ -70,11 +69,6 @@ class HoldRecords(Protocol):
 
     _connection: Connection
     _prices: PriceCache
-
-    def _call_override(
-        self, record: PayeeRecord, payee: Signer
-    ) -> Coroutine[Any, Any, Receipt] | None:
-        """Passes a record to a program's own `capture` or `release`, if it has one."""
 
     async def extend(
         self,
@@ -530,11 +524,6 @@ class Hold:
 
     def _finish(self, payee: Signer) -> Awaitable[None]:
         return self._charger(payee).finish()
-
-    def _call_override(
-        self, record: PayeeRecord, payee: Signer
-    ) -> Coroutine[Any, Any, Receipt] | None:
-        return self._holds._call_override(record, payee)  # noqa: SLF001 - its own part
 
     async def _send_in_order(self, record: Capture | Release, payee: Signer) -> Receipt:
         adopt(self)

@@ -123,7 +123,7 @@ class ExcessRefund:
 
 
 async def read_effects(
-    connection: Connection, hold: HoldId, outcome: object, signer: Signer
+    connection: Connection, hold: HoldId, outcome: Receipt | OutcomeUnknown | None, signer: Signer
 ) -> list[tuple[SequenceNumber, Effect]]:
     """Returns one record's effects on a hold, each with that record's sequence number.
 
@@ -131,17 +131,15 @@ async def read_effects(
     if the ledger has no receipt of the envelope.
 
     Raises:
-        LookupFailed: The receipt's record is not found, or `outcome` is something else that a
-            program's own `capture` has returned.
+        LookupFailed: The receipt's record is not found, or `outcome` is None because the event loop
+            that sent the record has ended.
     """
     if isinstance(outcome, Receipt):
         request = envelope_request(outcome.sequence, None)
     elif isinstance(outcome, OutcomeUnknown):
         request = envelope_request(outcome.envelope_id, signer.principal)
     else:
-        raise LookupFailed(
-            "An override of capture() returned no receipt.", advice="Return the receipt."
-        )
+        raise LookupFailed("The outcome of a capture is unknown.", advice="Check the history.")
     info = await connection.confirmer.find(request, [signer.key], connection.valid_for_s)
     if info.receipt is None:
         if isinstance(outcome, Receipt):

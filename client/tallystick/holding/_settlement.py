@@ -26,7 +26,7 @@ _SOURCES: Final = frozenset(CaptureSource)
 
 
 class Settlement(PendingRecord):
-    """A `Submission` of a payee's record. Start it with `send` or `follow`.
+    """A `Submission` of a payee's record. Start it with `send`.
 
     Attributes:
         result: Receives the receipt or the error. If it is cancelled, an error is logged instead.
@@ -71,8 +71,8 @@ class Settlement(PendingRecord):
             batcher.add(self, signer, connection.shared_draft, delay_s)
         connection.background_tasks.begin_call(self)
 
-    def follow(self, work: Coroutine[Any, Any, Receipt]) -> None:
-        """Runs `work` in a task, and ends with its outcome. An override may return anything."""
+    def _follow(self, work: Coroutine[Any, Any, Receipt]) -> None:
+        """Runs `work` in a task, and ends with its outcome."""
         self._has_task = True
         self._connection.background_tasks.spawn(work).add_done_callback(self._on_task_done)
 
@@ -87,7 +87,7 @@ class Settlement(PendingRecord):
             self._succeed(result)
         else:
             self.outcome = result  # which may be this caller's timeout
-            self.follow(self._check())
+            self._follow(self._check())
 
     def _on_delivered(self, delivery: asyncio.Future[Receipt]) -> None:
         if not delivery.cancelled():  # by the end of the event loop

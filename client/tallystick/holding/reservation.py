@@ -16,7 +16,6 @@ from tallystick.errors import TallystickError
 from tallystick.holding._hold import (
     AskPayer,
     Hold,
-    HoldRecords,
     adopt,
     end_in_background,
     is_inherited,
@@ -26,7 +25,7 @@ from tallystick.transport.background_tasks import BackgroundTasks, log_failure
 from tallystick.transport.finalization import is_collecting
 from tallystick.transport.fork_safety import running_loop
 
-__all__ = ["AskPayer", "Hold", "HoldRecords", "Reservation"]
+__all__ = ["AskPayer", "Hold", "Reservation"]
 
 
 class Reservation:

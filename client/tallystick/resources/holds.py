@@ -20,10 +20,9 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from types import MethodType
-from typing import Any, Final
+from typing import Final
 
 from tallystick import limits
 from tallystick.base.connection import Connection
@@ -39,12 +38,11 @@ from tallystick.holding._default_payee import DefaultPayee
 from tallystick.holding._extension import WORST_CASE
 from tallystick.holding._presented import PresentedHolds
 from tallystick.holding._prices_fast_path import PriceCache
-from tallystick.holding._records_fast_path import NO_MANDATE, PricedCapture, ReserveRecord
+from tallystick.holding._records_fast_path import NO_MANDATE, ReserveRecord
 from tallystick.holding._renewal import charging
 from tallystick.holding._request import HoldRequest
 from tallystick.holding._served import ServedHold, card_terms
 from tallystick.holding._settlement import (
-    PayeeRecord,
     Settlement,
     require_served_usage,
     require_source,
@@ -554,32 +552,6 @@ class Holds(Resource):
         settlement.send()
         return settlement.result
 
-    def _call_override(
-        self, record: PayeeRecord, payee: Signer
-    ) -> Coroutine[Any, Any, Receipt] | None:
-        """Passes a `Hold` object's record to a program's own `capture` or `release`, if any."""
-        method: object = self.release if isinstance(record, Release) else self.capture
-        own = _OWN_RELEASE if isinstance(record, Release) else _OWN_CAPTURE
-        # A tracing proxy forwards `__func__`, `__class__` and `==`, so only these tests reveal it.
-        if type(method) is MethodType and method.__func__ is own and method.__self__ is self:
-            return None
-        return self._run_override(record, payee)
-
-    async def _run_override(self, record: PayeeRecord, payee: Signer) -> Receipt:
-        """Sends a record through `release` or `capture`, which a program has replaced."""
-        if isinstance(record, Release):
-            return await self.release(record.hold, signer=payee)
-        # A `PricedCapture` has its usage encoded, but `capture` takes the decoded object.
-        usage = record.to_record().usage if isinstance(record, PricedCapture) else record.usage
-        return await self.capture(
-            record.hold,
-            record.amount,
-            final=record.final,
-            source=record.source,
-            usage=usage,
-            signer=payee,
-        )
-
     async def get(
         self,
         holds: Sequence[HoldId | str],
@@ -648,7 +620,3 @@ class Holds(Resource):
         return [
             terms for _, terms in await self._card_reader.holds_with_terms(ids, signer, deadline_s)
         ]
-
-
-_OWN_CAPTURE: Final = Holds.capture
-_OWN_RELEASE: Final = Holds.release

@@ -87,8 +87,6 @@ RECORD_TYPES: Final[dict[int, type[Record]]] = {
     for each in list(globals().values())
     if isinstance(each, type) and issubclass(each, Record) and each is not Record
 }
-# The allowed flags of each kind that has any.
-ALLOWED_FLAGS: Final = {each.KIND: each.FLAGS for each in RECORD_TYPES.values() if each.FLAGS}
 # Kinds that hold a signature and use the last 16 bytes for fields instead of a nonce.
 KINDS_WITHOUT_NONCE: Final = frozenset(
     kind for kind, record in RECORD_TYPES.items() if not record.LAYOUT.nonce_bytes

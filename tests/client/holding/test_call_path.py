@@ -8,7 +8,7 @@ from dataclasses import replace
 from decimal import Decimal
 from itertools import product
 from random import Random
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import AsyncMock, patch
 
 import numpy as np
 import pytest
@@ -144,26 +144,6 @@ async def test_the_end_of_an_unused_hold_calls_its_release(reserve):
         async with reserve() as hold:
             await asyncio.gather(hold.end(), hold.end())
     release.assert_awaited_once_with(hold)
-
-
-async def test_an_override_of_capture_finishes_after_a_cancellation(provider, card, reserve):
-    capture, amounts = provider.holds.capture, []
-
-    async def override(hold, amount, **options):
-        task.cancel()
-        receipt = await capture(hold, amount, **options)
-        amounts.append(amount)
-        return receipt
-
-    async def call():
-        async with reserve(terms=card.terms("m-small")) as hold:
-            await hold.observe_usage("input=3")
-
-    provider.holds.capture = override
-    task = asyncio.create_task(call())
-    await asyncio.wait([task])
-    await provider.close()
-    assert amounts == [6]
 
 
 async def test_an_unconfirmed_capture_delays_captures_but_no_extension(provider, reserve):
@@ -309,33 +289,3 @@ async def test_a_deadline_does_not_end_a_paid_capture_again(market, provider, re
         with pytest.raises(ts.HoldRefused):
             await rejected
     assert not caplog.records
-
-
-class Proxy:
-    """Forwards its attributes and its class, as the wrappers of wrapt do."""
-
-    def __init__(self, method, hook):
-        self.method, self.hook = method, hook
-
-    __class__ = property(lambda self: type(self.method))
-
-    def __getattr__(self, name):
-        return getattr(self.method, name)
-
-    def __call__(self, *args, **options):
-        return self.hook(self.method(*args, **options))
-
-
-async def return_nothing(call):
-    await call
-
-
-@pytest.mark.parametrize("hook", [asyncio.shield, return_nothing])
-@pytest.mark.parametrize(("name", "amount"), [("capture", 45), ("release", 0)])
-async def test_a_hook_runs_once_whatever_it_returns(provider, reserve, hook, name, amount):
-    spy = Mock(side_effect=hook)
-    setattr(provider.holds, name, Proxy(getattr(provider.holds, name), spy))
-    async with reserve() as hold:
-        await hold.observe(amount)
-    await provider.close()
-    assert (spy.call_count, hold.captured, hold.is_open) == (1, amount, False)

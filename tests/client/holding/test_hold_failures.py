@@ -7,6 +7,7 @@ import asyncio
 from unittest.mock import DEFAULT, patch
 
 import pytest
+from tests.client.holding.replaced_sends import replaced_sends
 from tests.client.memory_network import in_memory
 from tests.client.outcomes import outage, outcome, raised, rejection, summary, unconfirmed, unknown
 
@@ -118,9 +119,7 @@ async def test_unpriced_usage_is_cut_in_time_and_charged_after_a_failed_end(rese
     assert money()[0] == 24
 
 
-async def test_a_failed_end_stops_renewals_and_promises_only_a_useful_capture(
-    provider, reserve, wait
-):
+async def test_a_failed_end_stops_renewals_and_promises_only_a_useful_capture(reserve, wait):
     for amount, error, is_promised in (
         (7, outage(), True),
         (0, outage(), False),
@@ -131,7 +130,7 @@ async def test_a_failed_end_stops_renewals_and_promises_only_a_useful_capture(
         block = reserve(terms=None)
         hold = await block.__aenter__()
         await hold.observe(amount)
-        with patch.object(provider.holds, "capture" if amount else "release", side_effect=error):
+        with replaced_sends("capture" if amount else "release", error):
             await raised(type(error), block.__aexit__(None, None, None))
         assert (error.retryable, "still be charged" in error.advice) == (False, is_promised)
         await wait(46)
@@ -159,7 +158,7 @@ async def test_a_lower_capture_refunds_only_a_confirmed_excess(provider, reserve
     await raised(ts.InvalidArgument, hold.observe(89, **ESTIMATE))
     for amount, final in ((39, True), (40, False), (1_001, True)):
         await raised(ts.HoldRefused, hold.capture(amount, final=final))
-    with patch.object(provider.holds, "capture", side_effect=unconfirmed("CAPTURE_LOWERED")):
+    with replaced_sends("capture", unconfirmed("CAPTURE_LOWERED")):
         await raised(ts.OutcomeUnknown, hold.capture(40, final=True))
     assert money() == (90, 910)
     await hold.capture(40, final=True)
@@ -168,10 +167,10 @@ async def test_a_lower_capture_refunds_only_a_confirmed_excess(provider, reserve
 
 async def test_close_and_refund_reports_unpaid_usage_and_can_be_repeated(provider, reserve, money):
     hold = await overestimated(reserve)
-    with patch.object(provider.holds, "release", side_effect=unconfirmed("HOLD_ENDED")):
+    with replaced_sends("release", unconfirmed("HOLD_ENDED")):
         await raised(ts.OutcomeUnknown, hold.end())
     await hold.observe(91, **ESTIMATE)
-    with patch.object(provider.holds, "capture", side_effect=outage()):
+    with replaced_sends("capture", outage()):
         assert (await raised(ts.ConnectionFailed, hold.end())).retryable
     await provider.holds.release(hold.id)
     await raised(ts.HoldRefused, hold.end())
@@ -246,23 +245,25 @@ async def test_captures_wait_in_order_for_a_slow_increase(provider, reserve, mon
         delays = iter(delays_s)
         return call
 
+    def capture(record):
+        return holds.capture(record.hold, record.amount, final=record.final)
+
     hold, holds = await reserve(terms=None), provider.holds
-    holds.extend, holds.capture = slow(holds.extend, 9, 9), slow(holds.capture, 5, 4, 3, 2, 1)
-    await asyncio.gather(hold.capture(1), hold.capture(2))
-    await asyncio.gather(hold.extend(100), hold.capture(1_010), hold.capture(1_020))
-    hold.sized_by(growing(), 2_000)
-    await asyncio.gather(hold.observe(1_150), hold.end())
+    holds.extend = slow(holds.extend, 9, 9)
+    with replaced_sends("capture", slow(capture, 5, 4, 3, 2, 1)):
+        await asyncio.gather(hold.capture(1), hold.capture(2))
+        await asyncio.gather(hold.extend(100), hold.capture(1_010), hold.capture(1_020))
+        hold.sized_by(growing(), 2_000)
+        await asyncio.gather(hold.observe(1_150), hold.end())
     assert money() == (1_150, 0)
 
 
-async def test_a_cancelled_observe_is_charged_and_a_cancelled_capture_ends(
-    provider, reserve, money
-):
+async def test_a_cancelled_observe_is_charged_and_a_cancelled_capture_ends(reserve, money):
     async with reserve(terms=None) as hold:
         hold.sized_by(growing(), 2_000)
         with patch.object(hold, "extend", side_effect=asyncio.CancelledError):
             await raised(asyncio.CancelledError, hold.observe(990))
-        with patch.object(provider.holds, "capture", side_effect=asyncio.CancelledError):
+        with replaced_sends("capture", asyncio.CancelledError):
             await raised(asyncio.CancelledError, hold.capture(5))
     assert money() == (990, 0)
 

@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 import pytest
 from tests.client.fake_node import Clock
+from tests.client.holding.replaced_sends import replaced_sends
 from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import CardSeller
 
@@ -229,14 +230,14 @@ async def test_a_cancelled_release_is_not_overtaken_by_the_final_capture(call, m
     assert money() == (10_008, 0)
 
 
-@pytest.mark.parametrize("error", [ts.ConnectionFailed("no node"), RuntimeError("in an override")])
+@pytest.mark.parametrize("error", [ts.ConnectionFailed("no node"), RuntimeError("unexpected")])
 async def test_a_failed_capture_of_the_prompt_is_logged_and_the_rest_is_waived(
-    provider, call, money, caplog, error
+    call, money, caplog, error
 ):
     async with call("reserved") as hold:
         await postpone_a_prompt(hold)
         await hold.observe_usage("input=1000,output=1000")
-        with patch.object(provider.holds, "capture", side_effect=error):
+        with replaced_sends("capture", error):
             await hold.release()
     assert money() == (8, 0)
     assert "before its release failed" in caplog.text
@@ -252,13 +253,13 @@ async def test_a_refused_capture_of_the_prompt_is_logged(provider, call, caplog)
     assert "before its release failed: HOLD_ENDED" in caplog.text
 
 
-async def test_a_repeated_release_pays_for_the_prompt(provider, call, money):
-    failing = {"side_effect": ts.ConnectionFailed("no node")}
+async def test_a_repeated_release_pays_for_the_prompt(call, money):
+    error = ts.ConnectionFailed("no node")
     async with call("reserved") as hold:
         await postpone_a_prompt(hold)
         with (
-            patch.object(provider.holds, "capture", **failing),
-            patch.object(provider.holds, "release", **failing),
+            replaced_sends("capture", error),
+            replaced_sends("release", error),
             pytest.raises(ts.ConnectionFailed),
         ):
             await hold.release()

@@ -5,6 +5,7 @@ from copy import copy
 from unittest.mock import patch
 
 import pytest
+from tests.client.holding.replaced_sends import replaced_sends
 from tests.client.memory_network import in_memory
 
 import tallystick as ts
@@ -115,9 +116,9 @@ async def test_no_other_capture_is_refunded(provider, reserve, wait, money, by, 
 async def test_a_capture_with_an_unknown_outcome_is_refunded_if_it_paid(
     provider, reserve, wait, money, is_executed
 ):
-    async def capture(hold, amount, **_):
+    async def capture(record):
         draft = provider.draft()
-        draft.add(ts.Capture(hold, amount, ts.CaptureSource.ESTIMATED))
+        draft.add(ts.Capture(record.hold, record.amount, ts.CaptureSource.ESTIMATED))
         envelope = draft.seal()
         if is_executed:
             await provider.submit(envelope)
@@ -127,7 +128,7 @@ async def test_a_capture_with_an_unknown_outcome_is_refunded_if_it_paid(
         await hold.observe(15 if is_executed else 30, **ESTIMATE)
         await wait(31)
         await hold.observe(90, **ESTIMATE)
-        with patch.object(provider.holds, "capture", capture):
+        with replaced_sends("capture", capture):
             await wait(31)
         await hold.observe(20)
     assert money() == (20, 0)

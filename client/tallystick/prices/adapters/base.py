@@ -113,14 +113,13 @@ class Counts:
         values: Mapping[str, object],
         path: str = "",
         *,
-        null: NullPolicy | None = None,
-        null_is_absent: bool = False,
+        null: NullPolicy = NullPolicy.REFUSED,
         has_snake_names: bool = False,
         read: FieldTracker | None = None,
     ) -> None:
         self._values = values
         self._path = path
-        self._null = null or (NullPolicy.ABSENT if null_is_absent else NullPolicy.REFUSED)
+        self._null = null
         self._has_snake_names = has_snake_names
         self.read = FieldTracker() if read is None else read
 
