@@ -10,6 +10,7 @@ import pytest_asyncio
 from tests.client.conftest import Market
 
 from tallystick import AsyncClient, LimitOf, errors
+from tallystick.base.method_groups import groups_of
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_ledger.records import LimitTarget
 
@@ -39,18 +40,19 @@ async def client(market: Market, tmp_path: Path) -> AsyncIterator[AsyncClient]:
 
 def test_every_id_parameter_accepts_a_string() -> None:
     seen, missing = 0, []
-    for name, method in inspect.getmembers(AsyncClient, inspect.isfunction):
+    kinds = AsyncClient, *groups_of(AsyncClient).values()
+    for name, method in (x for kind in kinds for x in inspect.getmembers(kind, inspect.isfunction)):
         if name.startswith("_"):
             continue
         for parameter in inspect.signature(method).parameters.values():
             # callbacks that get ids from the client
-            is_called = parameter.name in {"ask_payer", "note_id"}
+            is_called = parameter.name in {"ask_payer", "claim", "note_id"}
             if not is_called and IDS.search(str(parameter.annotation)):
                 seen += 1
                 if not re.search(r"\bstr\b", str(parameter.annotation)):
                     missing.append(f"{name}({parameter.name})")
     assert seen > 50
-    assert not missing
+    assert missing == ["load(units)"]  # which is for units that have no name yet
 
 
 async def test_ids_can_be_names_hex_or_bytes(market: Market, client: AsyncClient) -> None:
