@@ -5,11 +5,14 @@
 
 import json
 import os
+import pty
 import re
+import select
 import shutil
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from tests.agents import mcp_server
@@ -30,17 +33,35 @@ class Program:
         home.mkdir()
         (home / "note.txt").write_text(NOTE)
 
-    def _run(self, *command):
-        environment = {
+    @property
+    def _environment(self):
+        return {
             "HOME": str(self.home),
             "PATH": f"{PROGRAMS}:{os.environ['PATH']}",
             "TALLYSTICK_API_KEY": self.api_key,
             "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
             "DISABLE_TELEMETRY": "1",
         }
+
+    def _run_in_terminal(self, *command, until):
+        """Returns what the program has shown once `until` is true, or after a minute."""
+        screen, terminal = pty.openpty()
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
+        environment = self._environment | {"TERM": "xterm"}
+        shown, end = b"", time.monotonic() + 60
+        with subprocess.Popen(command, env=environment, cwd=self.home, **streams) as process:
+            while not until() and process.poll() is None and time.monotonic() < end:
+                if select.select([screen], [], [], 0.2)[0]:
+                    shown += os.read(screen, 1 << 16)
+            process.kill()
+        os.close(screen)
+        os.close(terminal)
+        return re.sub(r"\x1b\[[0-9;?<>=]*[a-zA-Z]", " ", shown.decode(errors="replace"))
+
+    def _run(self, *command):
         done = subprocess.run(
             command,
-            env=environment,
+            env=self._environment,
             cwd=self.home,
             input="",
             capture_output=True,
@@ -144,6 +165,14 @@ class ClaudeCode(Program):
         mcp = "--mcp-config", json.dumps({"mcpServers": {"stick": server}})
         allowed = "--allowedTools", "mcp__stick__notches"
         return self._run("bash", "-c", f'{self.settings} "$@"', "-", "-p", *words, *mcp, *allowed)
+
+    def ask_interactively(self, prompt, until):
+        """Starts the program in a folder that it already trusts, and presses no key."""
+        folder = {str(self.home): {"hasTrustDialogAccepted": True}}
+        state = {"hasCompletedOnboarding": True, "projects": folder}
+        (self.home / ".claude.json").write_text(json.dumps(state))
+        script = re.sub(r"(?m)^claude\b", "exec claude", self.settings)
+        return self._run_in_terminal("bash", "-c", f'{script} "$@"', "-", prompt, until=until)
 
     def compact_and_ask(self, prompt):
         return self.ask("--continue", "/compact") + self.ask("--continue", prompt)

@@ -185,9 +185,30 @@ def test_a_session_is_charged_exactly_and_can_spend_most_of_a_small_budget(shop,
 
 
 def test_each_difference_from_a_direct_session_has_a_reason(shop, sale):
-    sale.work(sale.program())
+    compare_with_direct_session(shop, sale, sale.work)
+
+
+def test_claude_code_runs_a_command_in_its_interactive_default_mode(shop, sale):
+    if sale.kind is not ClaudeCode:
+        pytest.skip("Only Claude Code has the server check its commands.")
+
+    def has_result():
+        return any("notches: 42" in json.dumps(each.body) for each in sale.vendor.calls)
+
+    def work(program):
+        command = "python3 -c \"print('notches:', 6 * 7)\""
+        sale.vendor.script = [{"name": "Bash", "input": {"command": command}}]
+        shown = program.ask_interactively(TASK, until=has_result)
+        assert has_result(), shown
+        assert any(each.body.get("safeguards") for each in sale.vendor.calls)
+
+    compare_with_direct_session(shop, sale, work)
+
+
+def compare_with_direct_session(shop, sale, work):
+    work(sale.program())
     direct = received(sale.vendor)
-    sale.work(sale.program(shop.customer(5)))
+    work(sale.program(shop.customer(5)))
     differences = direct ^ received(sale.vendor)
     print("Differences:", *sorted({path for path, _ in differences}))
     known = re.compile("|".join(" ".join(DIFFERENCES.values()).split()))

@@ -67,7 +67,8 @@ class ScriptedVendor:
         text = json.dumps(body)
         if SUBTASK in text and TASK not in text:
             return SUBTASK_ANSWER
-        step = self.script.pop(0) if self.script else ANSWER
+        is_title = "format" in body.get("output_config", {})  # of an interactive session
+        step = self.script.pop(0) if self.script and not is_title else ANSWER
         return step(text) if callable(step) else step
 
 
@@ -118,7 +119,13 @@ def _message(call, number, step):
         yield {"type": "content_block_delta", "index": index, "delta": delta}
         yield {"type": "content_block_stop", "index": index}
     usage = {"output_tokens": call.output_tokens}
-    yield {"type": "message_delta", "delta": {"stop_reason": reason}, "usage": usage}
+    end = {"stop_reason": reason}
+    if call.body.get("safeguards"):  # the server checks each tool call, and finds it harmless
+        verdict = {"type": "evaluated", "outcome": "not_flagged"}
+        verdicts = {start["id"]: verdict for start, _ in blocks if "id" in start}
+        status = {"type": "available", "tool_uses": verdicts}
+        end["safeguard_results"] = [{"type": "dangerous_tool_use", "status": status}]
+    yield {"type": "message_delta", "delta": end, "usage": usage}
     yield {"type": "message_stop"}
 
 

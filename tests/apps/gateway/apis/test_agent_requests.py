@@ -73,6 +73,7 @@ def assert_forwarded_and_held(request, given):
             },
         ),
         ("responses", {"tools": [{"type": "tool_search", "execution": "client"}, FUNCTION]}),
+        ("messages", {"safeguards": [{"type": "dangerous_tool_use", "classifier_context": LONG}]}),
         blocks(
             addition({"name": "add", "description": LONG}),
             {"type": "tool_removal", "tool": {"type": "tool_reference", "name": "add"}},
