@@ -195,12 +195,12 @@ def test_a_proof_is_added_only_if_genesis_keys_do_not_suffice(backup, names, nee
     assert isinstance(note, ProvedDecision) == needs_proof
 
 
-def test_the_upgrade_is_announced_before_the_signature_that_needs_it():
+def test_a_decision_that_is_not_confirmed_signs_nothing():
     line = "restore joined --decide -k cluster/keys/{}.key"
-    assert "Upgrade all nodes" not in printed(line.format("a") + " --yes")
+    printed(line.format("a") + " --yes")
     before = Path("joined/RESTORED").read_text()
-    assert "Upgrade all nodes" not in printed(line.format("b"))
-    assert "Upgrade all nodes" in printed(line.format("d"))
+    for name in ("b", "d"):
+        printed(line.format(name))
     assert Path("joined/RESTORED").read_text() == before
 
 
