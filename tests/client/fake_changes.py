@@ -20,7 +20,7 @@ from tallystick_node.limits import WATCH_PROGRESS_S
 from tallystick_node.reading.watch_dispatcher import Change
 
 if TYPE_CHECKING:
-    from tests.client.fake_node import FakeLedger
+    from tests.client.fake_ledger import FakeLedger
 
 
 class FakeWatches:

@@ -28,7 +28,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse
 
 if TYPE_CHECKING:
-    from tests.client.fake_node import Committed, FakeLedger
+    from tests.client.fake_ledger import Committed, FakeLedger
 
 # As in ListRecordsResponse.records. The result and the record's head follow the signer.
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")

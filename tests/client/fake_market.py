@@ -17,7 +17,7 @@ from tallystick_node.clients.authentication import Caller
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:
-    from tests.client.fake_node import FakeLedger
+    from tests.client.fake_ledger import FakeLedger
 
 Work = Callable[..., Awaitable[Message]]
 PAGE: Final = 3  # small, so that every list is paginated

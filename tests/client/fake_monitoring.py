@@ -9,7 +9,7 @@ from tallystick_node.clients.authentication import Authenticator, Caller
 from tallystick_proto.v1 import monitoring_pb2 as pb
 
 if TYPE_CHECKING:
-    from tests.client.fake_node import FakeLedger
+    from tests.client.fake_ledger import FakeLedger
 
 _SERVICE = "tallystick.v1.Monitoring"
 _YEAR_S = 365 * 86_400

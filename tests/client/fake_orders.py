@@ -13,7 +13,7 @@ from tallystick_node.reading.powers import read_powers
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:
-    from tests.client.fake_node import FakeLedger
+    from tests.client.fake_ledger import FakeLedger
 
 Answer = TypeVar("Answer")
 

@@ -14,7 +14,8 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
-from tests.client.fake_node import OPERATOR, START_NS, FakeLedger, FakeNode, make_genesis
+from tests.client.fake_ledger import START_NS, FakeLedger
+from tests.client.fake_node import OPERATOR, FakeNode, make_genesis
 from tests.client.sim_cluster import StreamedRead, _Call, _Details, rpc_error
 from tests.ledger.receipt_samples import path
 

@@ -20,17 +20,8 @@ from typing import Any, Final, NoReturn, cast
 
 import grpc
 import grpc.aio
-from tests.client.fake_node import (
-    START_NS,
-    Clock,
-    Committed,
-    Context,
-    FakeCluster,
-    FakeLedger,
-    FakeNode,
-    _split,
-    _whole,
-)
+from tests.client.fake_ledger import START_NS, Clock, Committed, FakeLedger, _split
+from tests.client.fake_node import Context, FakeCluster, FakeNode, _whole
 
 from tallystick.results import OUTCOME
 from tallystick.transport.node_pool import NodePool

@@ -117,7 +117,7 @@ class Scenario:
             pages = client.history.changes(accounts, follow=False, signer=signer)
             try:
                 return [(page.changes, page.cursor) async for page in pages]
-            except ts.LookupFailed as error:
+            except ts.InvalidArgument as error:
                 return error.code
 
         async def watched(account):

@@ -15,7 +15,8 @@ from urllib.parse import urlencode
 import pytest
 import pytest_asyncio
 from tests.client.conftest import Market, populate
-from tests.client.fake_node import OPERATOR, START_NS, FakeCluster
+from tests.client.fake_ledger import START_NS
+from tests.client.fake_node import OPERATOR, FakeCluster
 from tests.client.resources.sellers import CardSeller, small_card
 from tests.manual import section
 

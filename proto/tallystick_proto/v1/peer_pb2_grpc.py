@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class PeerStub:
-    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py). The
-    messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
+    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py).
+    The messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
     `tallystick-raft-id`, `tallystick-incarnation-bin`.
     """
 
@@ -50,8 +50,8 @@ class PeerStub:
 
 
 class PeerServicer:
-    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py). The
-    messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
+    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py).
+    The messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
     `tallystick-raft-id`, `tallystick-incarnation-bin`.
     """
 
@@ -97,8 +97,8 @@ def add_PeerServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Peer:
-    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py). The
-    messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
+    """The calls of a stopped node. Running nodes use direct TLS connections instead (peers/wire.py).
+    The messages are raw bytes, not protobuf. Call metadata: `tallystick-ledger-id-bin`,
     `tallystick-raft-id`, `tallystick-incarnation-bin`.
     """
 

@@ -10,9 +10,10 @@ from unittest.mock import AsyncMock
 import pytest
 import typer
 from tests.cli.commands.command_line import Run, run
-from tests.client import fake_node
+from tests.client import fake_ledger, fake_node
 from tests.client.cluster_profile import cluster_in
-from tests.client.fake_node import FakeCluster, FakeLedger, make_genesis
+from tests.client.fake_ledger import FakeLedger
+from tests.client.fake_node import FakeCluster, make_genesis
 from tests.client.fake_orders import orders_of
 
 from tallystick import Client, errors
@@ -181,7 +182,7 @@ def test_upgrade_reports_unreachable_or_outdated_nodes(
     assert (stopped.exit_code, "127.0.0.1:9 could not be checked" in stopped.err) == (5, True)
     assert "these nodes are unreachable: 127.0.0.1:9" in run("rules", "show").out
     profile.write_text(there)
-    monkeypatch.setattr(fake_node, "upgrade_in", lambda *_: 0)  # as version 0.1.0 commits it
+    monkeypatch.setattr(fake_ledger, "upgrade_in", lambda *_: 0)  # as version 0.1.0 commits it
     old = run("rules", "upgrade", FILE, "-k", "second")
     assert (old.exit_code, "leader does not support rules version 2" in old.err) == (1, True)
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from unittest.mock import patch
 
 import pytest
-from tests.client.fake_node import Clock
+from tests.client.fake_ledger import Clock
 from tests.client.holding.replaced_sends import replaced_sends
 from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import CardSeller

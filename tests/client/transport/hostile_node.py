@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest_asyncio
 from tests.client.conftest import Market, populate
-from tests.client.fake_node import Context, FakeCluster, FakeNode, _split
+from tests.client.fake_ledger import _split
+from tests.client.fake_node import Context, FakeCluster, FakeNode
 
 from tallystick.results import OUTCOME
 from tallystick_ledger.codes import Code

@@ -23,7 +23,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from tests import stateful
 from tests.client import sim_cluster
-from tests.client.fake_node import OPERATOR, Committed, make_genesis
+from tests.client.fake_ledger import Committed
+from tests.client.fake_node import OPERATOR, make_genesis
 from tests.client.sim_cluster import SimCluster, SimNode, SimPool
 from tests.simulator.virtual_loop import VirtualLoop
 

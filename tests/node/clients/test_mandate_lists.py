@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 from tests.node.access_tools import world_in
 
-from tallystick_gateway.calls.mandates import _ReceivedMandates
+from tallystick_gateway.calls.mandates import received_mandates
 from tallystick_ledger.state_rows import MandateRow
 from tallystick_node.clients.access import ReaderView
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -67,6 +67,6 @@ async def test_a_gateways_reads_for_a_renewal_do_not_depend_on_other_mandates(wo
     for others in 0, 12:
         for _ in range(others):
             await give(world.stranger)
-        found = await _ReceivedMandates().read(client, payee, world.alice.account, 0)
+        found = await received_mandates(client, payee, world.alice.account)
         assert {row.mandate for row in found} == old_and_new
     assert reads == [1, 1]  # one request each, for which the node reads one page
