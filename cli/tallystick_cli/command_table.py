@@ -18,6 +18,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from tallystick_cli.command_registration import TITLES, Entry, Panels
+from tallystick_cli.help_types import use_plain_types
 from tallystick_cli.repeated_options import check_repeated_options
 from tallystick_cli.support.collector import importing
 
@@ -225,6 +226,7 @@ def load(name: str, subcommand: str = "") -> "Command":
     if isinstance(command, TyperGroup):
         command.help = entry.help  # a standalone command keeps its own, longer help
     command.params = [each for each in command.params if each.name not in _COMPLETION]
+    use_plain_types(command)
     check_repeated_options(command)
     _summarize_subcommands(command)
     # A command may import further packages while it runs.
@@ -301,6 +303,7 @@ class LazyGroup(TyperGroup):
     def __init__(self, **attributes: Any) -> None:  # noqa: ANN401 - what typer passes on
         """Registers a placeholder for each command, so that `--help` can list it."""
         super().__init__(**attributes)
+        use_plain_types(self)
         for title, panel in panels().items():
             for name, entry in panel.items():
                 self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)

@@ -105,7 +105,7 @@ def test_gateway_describes_exactly_the_errors_that_it_raises(repository_root):
     paths = [path for path in package.rglob("*.py") if path.name != "error_codes.py"]
     raised = {error for path in paths for error in _raised(path.read_text())}
     # These codes reach their errors through variables.
-    refusals = ast.parse((package / "refusals.py").read_text())
+    refusals = ast.parse((package / "problems/refusals.py").read_text())
     rows = [node for node in ast.walk(refusals) if isinstance(node, ast.Tuple)]
     raised |= {(None, code) for row in rows for code in _codes(row)}
     raised |= {(503, x.code.lower()) for x in (CreditPending, *CreditPending.__subclasses__())}

@@ -1,8 +1,11 @@
 """Amounts on the command line: units, confirmation prompts and rejections."""
 
 import io
+import re
 import sys
 import time
+from collections.abc import Iterator
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -11,6 +14,7 @@ from tests.cli.commands.command_line import Run, cluster, market, run
 from tallystick import Client
 from tallystick.errors import ConnectionFailed, CorrectionTooLate
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
+from tallystick_cli.command_table import entries, load
 from tallystick_ledger.codes import Code
 
 __all__ = ["cluster", "market", "run"]
@@ -154,3 +158,17 @@ def test_huge_number_is_rejected_with_a_short_error(run: Run) -> None:
         refused = run(*line.split(), "-k", "alice")
         assert refused.exit_code == 2, refused.err
         assert len(refused.err) < 1_000
+
+
+@pytest.mark.extended
+def test_help_shows_readable_type_names() -> None:
+    labels = {each for name in entries() for each in _types(load(name))}
+    assert {"<text>", "<number>", "<path>"} <= labels
+    assert not [each for each in labels if re.match(r"<(list|str|int|float|%)", each)]
+
+
+def _types(command: Any) -> Iterator[str]:
+    for each in getattr(command, "commands", {}).values():
+        yield from _types(each)
+    for param in command.get_params(command.context_class(command)):
+        yield param.display_type(None)
