@@ -98,12 +98,16 @@ def test_a_cache_that_an_earlier_release_has_upgraded_loses_its_trigger(tmp_path
     """Releases 0.10.0 to 0.12.0 added a trigger that calls a function of their own."""
     unpack("0.3.0-shop", tmp_path)
     (path,) = tmp_path.rglob("tallystick-statements.sqlite")
-    booking = "UPDATE account SET resume_ns = resume_ns"
-    with closing(sqlite3.connect(path, isolation_level=None)) as db:
-        ((ledger_id,),) = db.execute("SELECT ledger FROM meta")
-        environment = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.12.0"])}
-        check_call([sys.executable, "-c", UPGRADE, path, ledger_id.hex()], env=environment)
-        with pytest.raises(sqlite3.OperationalError, match="no such function"):
-            db.execute(booking)
-        Projection(path, ledger_id).close()
-        assert db.execute(booking).rowcount > 0
+    booking = "UPDATE account SET resume_ns = resume_ns RETURNING account"
+
+    def execute(statement):
+        with closing(sqlite3.connect(path, isolation_level=None)) as db:
+            return db.execute(statement).fetchall()
+
+    ((ledger_id,),) = execute("SELECT ledger FROM meta")
+    environment = os.environ | {"PYTHONPATH": python_sources(RELEASES["0.12.0"])}
+    check_call([sys.executable, "-c", UPGRADE, path, ledger_id.hex()], env=environment)
+    with pytest.raises(sqlite3.OperationalError, match="no such function"):
+        execute(booking)
+    Projection(path, ledger_id).close()
+    assert execute(booking)
