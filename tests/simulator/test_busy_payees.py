@@ -174,13 +174,16 @@ def daily_log_nearly_used_up(monkeypatch):
 
 
 @pytest.mark.usefixtures("daily_log_nearly_used_up")
-@pytest.mark.parametrize("denial", [ts.AccessDenied, ts.ProtocolError])
-def test_the_daily_log_quota_refuses_holds_until_it_stays_unreadable(founded, denial):
+def test_the_daily_log_quota_refuses_holds_until_it_stays_unreadable(founded):
     async def scene(simulation):
         provider = await Provider.open(simulation)
         with pytest.raises(ts.PayeeOverloaded, match="daily_log_bytes"):
             await provider.reserve()
-        with patch.object(_state, "read_quotas", side_effect=denial("Refused.")):
+        with patch.object(_state, "read_quotas", side_effect=ts.ProtocolError("Malformed.")):
+            await simulation.sleep(1)
+            with pytest.raises(ts.ProtocolError):
+                await provider.reserve()
+        with patch.object(_state, "read_quotas", side_effect=ts.AccessDenied("Refused.")):
             await simulation.sleep(1)
             with pytest.raises(ts.PayeeOverloaded):
                 await provider.reserve()

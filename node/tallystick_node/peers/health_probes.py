@@ -116,13 +116,15 @@ class HealthProbe:
         """Parses a response. Returns None if it is too short.
 
         `preference` follows the last whole row of the node table. A later release may append fields
-        to it, as long as it stays shorter than a row.
+        to it, as long as it stays shorter than a row. Fields that it lacks are zero, which is how
+        short_logs.py recognizes a node that it must keep out.
         """
+        if len(content) < _VITALS.size:
+            return None
         rest = content[_VITALS.size :]
         table_bytes = len(rest) - len(rest) % NodeRow.LAYOUT.size
-        if len(rest) - table_bytes < _PREFERENCE.size:
-            return None
-        preference = LeaderPreference(*_PREFERENCE.unpack_from(rest, table_bytes))
+        padded = rest[table_bytes:].ljust(_PREFERENCE.size, b"\0")
+        preference = LeaderPreference(*_PREFERENCE.unpack_from(padded))
         numbers = _VITALS.unpack_from(content)
         return replace(cls(*numbers), nodes=rest[:table_bytes], preference=preference)
 

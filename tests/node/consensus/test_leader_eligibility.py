@@ -142,7 +142,13 @@ def test_health_probe_is_one_message_that_ends_with_the_preference() -> None:
     encoded += struct.pack("<H?QHIB??", 3, True, 7, 2, 5, 1, False, True)
     assert probe.encode() == encoded
     assert (HealthProbe.decode(encoded), HealthProbe.decode(encoded).nodes) == (probe, table)
-    assert HealthProbe.decode(encoded[:-1]) is None
+    assert HealthProbe.decode(encoded[: 9 * 8 - 1]) is None
+
+
+def test_a_probe_without_a_stage_of_short_logs_reports_no_support() -> None:
+    """Otherwise the frames of a node of 0.9.0 would not be dropped."""
+    probe = HealthProbe(1, 2, 3, preference=LeaderPreference(preferred=3, short_log_stage=2))
+    assert HealthProbe.decode(probe.encode()[:-3]).preference == LeaderPreference(preferred=3)
 
 
 # -- how a leader reacts ---------------------------------------------------------------------------
