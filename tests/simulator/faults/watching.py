@@ -12,7 +12,7 @@ from tallystick.reading.cursors import RestoreHistory
 
 @planted(says="skipped [1-9]", scene=watching.many_watches_start_slowly)
 def a_watch_starts_when_a_node_gets_its_request(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ChangeReader, "end_at", lambda self, _, __, *context: self.end(*context))
+    patch.setattr(ChangeReader, "end_at", lambda self, _, *context: self.end(*context))
 
 
 @planted(says="skipped [1-9]", scene=watching.watches_span_restores)
