@@ -96,10 +96,7 @@ class ChangeReader:
             LedgerRestored: A restore has discarded records before the cursor.
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        request = query.request(cursor)
-        response = await self._open_reader().call(LIST_CHANGES, request, query.key, deadline_s)
-        restores = await self._restores_of(response.restorations)
-        page = query.decode(response, self._in_epoch(cursor, restores))
+        page = await self._read_page(query, cursor, deadline_s)
         if page.cursor.next_sequence < cursor.next_sequence:
             raise ProtocolError(
                 f"The ledger ends at record {page.cursor.next_sequence - 1:,}, before the cursor "
@@ -107,6 +104,12 @@ class ChangeReader:
                 advice="Check the cursor, and check the nodes with `tallystick audit`.",
             )
         return page
+
+    async def _read_page(self, query: ChangeQuery, cursor: Cursor, deadline_s: float) -> EntryPage:
+        request = query.request(cursor)
+        response = await self._open_reader().call(LIST_CHANGES, request, query.key, deadline_s)
+        restores = await self._restores_of(response.restorations)
+        return query.decode(response, self._in_epoch(cursor, restores))
 
     async def follow(
         self, query: ChangeQuery, cursor: Cursor, deadline_s: float, *, forever: bool = True
