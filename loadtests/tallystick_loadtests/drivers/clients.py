@@ -73,7 +73,9 @@ class ClientsDriver:
 
     async def _direct_port(self, address: str) -> int:
         async with self.target.channel(address) as channel:
-            call = channel.unary_unary(wire.SUBMIT_METHOD)(b"", timeout=TIMEOUT_S)
+            submit: aio.UnaryUnaryMultiCallable[bytes, bytes]
+            submit = channel.unary_unary(wire.SUBMIT_METHOD)
+            call = submit(b"", timeout=TIMEOUT_S)
             await call  # an empty message is refused, but its response announces the port
             metadata = await call.initial_metadata()
         return int(metadata[wire.LINKS_KEY])
