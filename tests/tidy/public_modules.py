@@ -28,7 +28,7 @@ PUBLIC: Final = _modules("""
     tallystick.prices: adapters catalog catalog_loader data errors genai_prices_import
         import_helpers import_report json_numbers ledger_records limits litellm meters
         model_name_matching overrides price_lines price_table_import pricing rate_card
-        table_headings table_units time_windows usage
+        table_headings time_windows usage
     tallystick.reading: posting
     tallystick.resources: accounts audit_log cards channels claims confirmed_reads disputes grants
         history holds keys limits list_base mandates names netting payments price_lists principals

@@ -24,6 +24,8 @@ EXCEPTIONS: Final = {
     # These know nothing of the ledger.
     "texts.csv_tables": ("customers/staff_table", "all programs split CSV files alike"),
     "texts.escaping": ("*", "all programs escape users' text alike"),
+    "texts.free_text": ("customers/*", "all tables follow one rule for titles"),
+    "texts.table_units": ("customers/member_import", "all tables spell units alike"),
     "texts.settings_files": ("*", "all programs report a bad setting alike"),
     "texts.text_files": ("*", "all programs decode and replace files alike"),
     "errors.missing_extras": ("runtime/supervisor", "says how to install an extra of this project"),

@@ -37,14 +37,11 @@ def read_prices(path: Path, unit: str, *, is_restart: bool = False) -> dict[str,
             token price or band that cannot be read, or prices that look like typing errors.
     """
     book = open_book(path, ImportPolicy(round_noise=True), Seller(unit=unit))
-    # A catalog whose prices were all rejected has no provider. The rejections explain that better
-    # than the error below.
-    if len(book.providers) <= 1:
-        _check_rejections(book, path, is_restart=is_restart)
     if len(book.providers) != 1:
         raise ConfigurationError(
             f"{path} has the prices of {len(book.providers)} providers. Expected exactly one."
         )
+    _check_rejections(book, path, is_restart=is_restart)
     (provider,) = book.providers
     card = book.card(provider, MACHINE.now_ns(), book.unit_of(provider))
     if card.unit != unit:

@@ -7,6 +7,7 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices import ALWAYS, METERS, STANDARD, ImportPolicy, Seller
+from tallystick.prices._rejections import describe, find_rejections
 from tallystick.texts.timestamps import parse_instant
 from tallystick_cli.support.amounts import format_amount
 from tallystick_cli.support.options import JsonOption
@@ -14,6 +15,7 @@ from tallystick_cli.support.output import Report, Table
 from tallystick_cli.support.price_lookup_errors import with_price_advice
 from tallystick_cli.support.price_options import (
     BOOK_HELP,
+    BUNDLED,
     AnswerOption,
     AsWrittenOption,
     FreeOption,
@@ -113,6 +115,13 @@ def models(
         for line in lines
     ]
     names = sorted({line.model for line in lines})
+    rejections = find_rejections(book, provider)
+    left_out = rejections.blocking + rejections.others
+    summary = f"{len(names)} models of {provider}, {len(rows)} prices."
+    if left_out and source not in BUNDLED:
+        summary += f" Left out: {describe(left_out)}."
+    elif left_out:
+        summary += f" `tallystick prices import {source}` lists those that are left out."
     keys = ("model", "meter", "tier", "region", "above", "window", "price")
     columns = ("model", "meter", "tier", "region", "above>", "window", "per million>")
     Report(
@@ -120,8 +129,9 @@ def models(
             "provider": provider,
             "models": names,
             "prices": [dict(zip(keys, row, strict=True)) for row in rows],
+            "left_out": len(left_out),
         },
-        f"{len(names)} models of {provider}, {len(rows)} prices.",
+        summary,
         table=Table(columns, rows),
     ).print(as_json=as_json)
 

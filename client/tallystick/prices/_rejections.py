@@ -64,7 +64,7 @@ def find_rejections(
     for item in items:
         # An entry without a listing has no known provider, so it concerns every provider's sale.
         listing = listings.get(item.entry, _Listing("", item.entry))
-        is_providers = provider is None or listing.provider in {provider, ""}
+        is_providers = provider is None or listing.provider.strip() in {provider, ""}
         is_chosen = models is None or listing.model in models
         # HOLE marks a price that was dropped with a rejected band. Only that band is reported.
         if is_providers and is_chosen and item.reason is not Reason.HOLE:

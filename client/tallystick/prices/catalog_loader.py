@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.prices import data
+from tallystick.prices._rejections import advice_for, describe, find_rejections
 from tallystick.prices.catalog import PriceCatalog
 from tallystick.prices.errors import BookUnreadable
 from tallystick.prices.genai_prices_import import import_genai
@@ -52,14 +53,21 @@ def open_book(
     By default, nothing is repaired or added. `seller` applies to a price table.
 
     Raises:
-        BookUnreadable: The file is missing, invalid or too large.
+        BookUnreadable: The file is missing, invalid or too large, or none of its prices can be
+            read.
     """
     try:
         with path.open("rb") as file:
             packed = file.read(MAX_BOOK_BYTES + 1)
     except OSError as error:
         raise BookUnreadable(f"Failed to read {path}: {error.strerror}.") from error
-    return import_book(_decompress(packed), policy, seller)
+    book = import_book(_decompress(packed), policy, seller)
+    if not book.providers:
+        rejections = find_rejections(book)
+        items = rejections.blocking + rejections.others
+        reason = describe(items) or "it lists none"
+        raise BookUnreadable(f"No price in {path} can be read: {reason}.", advice=advice_for(items))
+    return book
 
 
 def import_book(

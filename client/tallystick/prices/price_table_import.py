@@ -6,8 +6,8 @@ A table has one row or section per model:
     acme-large;1,50;6             input = 1.50
                                   output = 6
 
-Prices are per million tokens, unless a title, heading, unit column, note or the price itself
-declares another scale (see `table_units`), in which case they are converted exactly. `Seller`
+Prices are per million tokens, unless a heading, a unit column, the price itself or a declaration
+(see `texts.free_text`) states another scale, in which case they are converted exactly. `Seller`
 supplies the provider and the default currency. Unlike a public catalog, a table is imported
 entirely or not at all, since its owner can fix it. Anything ambiguous is an error with a line
 number.
@@ -40,20 +40,21 @@ from tallystick.prices.meters import DOCUMENTED, Meter
 from tallystick.prices.price_lines import LineFlag, PriceLine
 from tallystick.prices.rate_card import Card
 from tallystick.prices.table_headings import Heading, Role, parse_heading
-from tallystick.prices.table_units import (
-    CENTS,
+from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick.texts.csv_tables import CsvTable, read_csv
+from tallystick.texts.free_text import Remark, read_remarks, split_remarks
+from tallystick.texts.table_units import (
     DOLLAR,
     MILLION,
+    NOT_WHOLE,
     YEN_SIGN,
     Currency,
     Units,
+    declared_units,
     label_units,
-    note_units,
+    mentions_other_units,
     price_units,
-    title_units,
 )
-from tallystick.texts.amounts import format_amount, parse_amount
-from tallystick.texts.csv_tables import CsvTable, read_csv
 from tallystick_ledger.config.toml_json_parsing import parse_toml, toml_error
 from tallystick_ledger.errors import SavedTextError
 
@@ -62,9 +63,7 @@ _FREE: Final = frozenset({"free", "免费"})
 _DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH}" * 2, "/"})
 _NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
 _TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
-# Matches any comma in a title, except a thousands separator as in "per 1,000 tokens".
-_CELL_BOUNDARY: Final = re.compile("(?<![0-9]),+|,+(?![0-9]{3}(?![0-9]))")
-_FOOTNOTE: Final = re.compile(r"(?i)[*#]|notes?\b|source\b|注|备注")
+_RATE: Final = re.compile(r"(?i)[\s(]per\s|每")
 _TOML_COMMENT: Final = re.compile(r"""(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#(.*)""")
 # For each supported scale, the power of ten that converts a price to nano-units per million tokens.
 _EXPONENTS: Final = {10**power: BOOK_EXPONENT + 6 - power for power in range(10)}
@@ -82,6 +81,8 @@ _PARTS: Final = (*DOCUMENTED, Meter.CACHE_READ, Meter.CACHE_WRITE)
 
 # Scientific notation, as spreadsheets write small numbers: 5E-05.
 _SCIENTIFIC: Final = re.compile(r"[0-9](?:[.,][0-9]+)?[eE][+-]?[0-9]{1,2}")
+
+_PRICE: Final = re.compile(rf"[-+]?[0-9.][0-9.,' ]*([A-Z]{{3,}}|[eE]\S+)?|(?i:{'|'.join(_FREE)})")
 
 _Complain = Callable[[str, str], SavedTextError]
 
@@ -102,14 +103,15 @@ class _CurrencyAndScale:
 
     units: Units
     error: Callable[[str], SavedTextError]
+    is_in_table: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class _ModelRow:
     """One model's row in a price table.
 
-    `complain` builds an error from a heading (or "") and a message. `labels` are the row's notes
-    and unit cells.
+    `complain` builds an error from a heading (or "") and a message. `labels` are the row's cells
+    that state a unit.
     """
 
     model: str
@@ -133,13 +135,33 @@ class _PriceCell:
 class _PriceTable:
     """A parsed price table, before its currency and scale (such as per 1M tokens) are determined.
 
-    `has_commas` means it appears to use decimal commas. `labels` are titles, footnotes and
-    comments.
+    `has_commas` means it appears to use decimal commas. `labels` apply to all prices. `free_text`
+    has an error factory for each text that is ignored only if the table states its units.
     """
 
+    unit: str
     has_commas: bool = False
     labels: list[_CurrencyAndScale] = field(default_factory=list)
+    free_text: list[Callable[[str], SavedTextError]] = field(default_factory=list)
     rows: list[_ModelRow] = field(default_factory=list)
+
+    def add_remarks(self, remarks: Sequence[Remark]) -> None:
+        for remark in remarks:
+            error = partial(_csv_error_factory(remark.line), f"the text {remark.text[:80]!r}")
+            if remark.declares is not None:
+                self.labels.append(_CurrencyAndScale(remark.declares, error, is_in_table=False))
+            if remark.needs_stated_units:
+                self.free_text.append(error)
+
+    def read_note(
+        self, text: str, error: Callable[[str], SavedTextError]
+    ) -> list[_CurrencyAndScale]:
+        """Returns a note's label if it is nothing but a unit. Otherwise the note sets none."""
+        if units := declared_units(text, [self.unit]):
+            return [_CurrencyAndScale(units, error)]
+        if mentions_other_units(text, self.unit):
+            self.free_text.append(error)
+        return []
 
 
 def is_table(text: str) -> bool:
@@ -156,13 +178,14 @@ def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
     """
     seller = seller or Seller()
     text = unicodedata.normalize("NFC", text)
-    table = _from_toml(text) if _is_toml(text) else _from_csv(text)
+    table = (_from_toml if _is_toml(text) else _from_csv)(text, seller.unit)
     digest = hashlib.sha256(text.encode()).hexdigest()
     report = ImportReport(NAME, digest, len(table.rows), len(table.rows), cards=1)
     prices = [(row, list(_prices(row, table))) for row in table.rows]
     every = [price for _, of_row in prices for price in of_row]
-    _check_scales(every)
     unit = _currency(every, seller, is_chinese="输入" in text)
+    _check_free_text(every, table, unit, is_toml=_is_toml(text))
+    _check_scales(every)
     lines: list[PriceLine] = []
     for row, of_row in prices:
         read = [_convert_price(price, table, unit) for price in of_row]
@@ -215,23 +238,36 @@ def _declared_scale(price: _PriceCell) -> tuple[int, _CurrencyAndScale] | None:
     return found
 
 
+def _check_free_text(
+    prices: Sequence[_PriceCell], table: _PriceTable, unit: str, *, is_toml: bool
+) -> None:
+    """Rejects free text unless the table itself states the currency and scale of each price."""
+    for price in prices if table.free_text else ():
+        stated = [label.units for label in price.labels if label.is_in_table]
+        is_stated = any(x.scales for x in stated) and any(x.currencies for x in stated)
+        if not is_stated and price.number.casefold() not in _FREE:
+            example = f"{unit} per 1M tokens"
+            cure = (
+                f'state them at the top, as in unit = "{example}"'
+                if is_toml
+                else f"state them in each price heading, as in '{price.meter.label} ({example})'"
+            )
+            raise table.free_text[0](
+                f"may give a currency or scale, and the table does not state both; {cure}, or "
+                "delete the text"
+            )
+
+
 def _check_scales(prices: Sequence[_PriceCell]) -> None:
-    """Rejects a price that does not say how many tokens it is for, unless "per million" is a safe
-    assumption.
-    """
+    """Rejects a price without a scale beside one whose scale is not the default."""
     declared = [_declared_scale(price) for price in prices]
     unusual = next((each for each in declared if each and each[0] != MILLION), None)
     for price, found in zip(prices, declared, strict=True):
-        if found is not None or price.number.casefold() in _FREE:
-            continue
-        if unusual is not None:
+        if unusual is not None and found is None and price.number.casefold() not in _FREE:
             where = f"{price.meter.label} of {price.row.model}"
             raise unusual[1].error(
                 f"is {_format_scale(unusual[0])}, but {where} has no scale; {_STATE_SCALE}"
             )
-        for label in price.labels:
-            for scale in sorted(label.units.mentioned_scales - {MILLION}):
-                raise label.error(f"suggests prices {_format_scale(scale)}; {_STATE_SCALE}")
 
 
 def _format_scale(scale: int) -> str:
@@ -247,20 +283,13 @@ def _currency(prices: Sequence[_PriceCell], seller: Seller, *, is_chinese: bool)
     source: _CurrencyAndScale | None = None
     for label in labels:
         for currency in sorted(label.units.currencies):
-            if currency == CENTS:
-                raise label.error(
-                    "is in a fraction of a currency; convert to whole units, like USD"
-                )
+            if currency == NOT_WHOLE:
+                raise label.error(f"is in {currency[0]}; convert to whole units, like USD")
             common = tuple(each for each in currency if not possible or each in possible)
             if not common:
                 raise label.error(f"is in {currency[0]}, and others are in {possible[0]}")
             possible, source = common, source or label
     if source is None:
-        for label in labels:
-            for currency in sorted(label.units.mentioned_currencies):
-                if seller.unit not in currency:
-                    advice = f"state the currency in the headings, as in 'input ({seller.unit})'"
-                    raise label.error(f"mentions {currency[0]}; {advice}")
         return seller.unit
     return _resolve_sign(possible, source, seller, is_chinese=is_chinese)
 
@@ -359,8 +388,9 @@ def _is_toml(text: str) -> bool:
     return bool(re.match(r"""\[["'\w][^\[{]*\]\s*(#.*)?$|[\w"'.-]+\s*=\s*[^,;|\s]""", first))
 
 
-def _from_toml(text: str) -> _PriceTable:
-    table = _PriceTable(labels=list(_toml_comments(text)))
+def _from_toml(text: str, unit: str) -> _PriceTable:
+    table = _PriceTable(unit)
+    table.add_remarks([*_toml_comments(text, unit)])
     for model, prices in parse_toml(text, parse_float=str).items():
         if model in {"unit", "currency", "per"} and isinstance(prices, str | int):
             table.labels.append(
@@ -371,13 +401,13 @@ def _from_toml(text: str) -> _PriceTable:
             raise toml_error(
                 text, [model], "is not a model; write a [section] for each model, or a unit setting"
             )
-        table.rows.append(_toml_row(text, model, prices))
+        table.rows.append(_toml_row(text, model, prices, table))
     if not table.rows:
         raise SavedTextError("the price list has no models")
     return table
 
 
-def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _ModelRow:
+def _toml_row(text: str, model: str, values: Mapping[str, object], table: _PriceTable) -> _ModelRow:
     cells, headings, labels = (
         dict[Meter, str](),
         dict[Meter, _CurrencyAndScale](),
@@ -397,7 +427,7 @@ def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _ModelRow:
         elif heading.role is Role.UNIT:
             labels.append(_unit_label(str(value).strip(), error))
         elif heading.role is Role.NOTE:
-            labels.append(_CurrencyAndScale(note_units(str(value)), error))
+            labels += table.read_note(str(value), error)
         elif heading.role is not Role.IGNORED:
             raise error(heading.advice)
     if not cells:
@@ -405,17 +435,12 @@ def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _ModelRow:
     return _ModelRow(model, cells, _toml_error_factory(text, model), headings, labels)
 
 
-def _toml_comments(text: str) -> Iterator[_CurrencyAndScale]:
-    """Yields the currencies and scales in TOML comments. Only comments at the top of the file set
-    them for the table.
-    """
+def _toml_comments(text: str, unit: str) -> Iterator[Remark]:
     is_top = True
     for number, line in enumerate(text.split("\n"), start=1):
         is_top = is_top and not re.match(r"\s*\[|[^#]*[{.]", line)
         if comment := _TOML_COMMENT.match(line):
-            units = title_units(comment[1])
-            error = partial(_csv_error_factory(number), "the comment")
-            yield _CurrencyAndScale(units if is_top else units.as_mentions(), error)
+            yield from read_remarks([(number, [comment[1]])], [unit], is_inside=not is_top)
 
 
 def _toml_number(text: str, place: list[str], value: Any) -> str:  # noqa: ANN401 - out of TOML
@@ -431,24 +456,17 @@ def _toml_error_factory(text: str, model: str) -> _Complain:
 # --- CSV
 
 
-def _from_csv(text: str) -> _PriceTable:
+def _from_csv(text: str, unit: str) -> _PriceTable:
     found = _find_table(text)
     delimiter, head = found.delimiter, found.header_line
     headings = [parse_heading(cell) for cell in found.header]
-    table = _PriceTable(has_commas=delimiter == ";")
-    titles = [*found.title_rows()]
-    body = [(line, [cell.strip() for cell in row]) for line, row in found.rows]
+    table = _PriceTable(unit, has_commas=delimiter == ";")
+    rows, remarks = split_remarks(found, _has_price, [unit])
+    table.add_remarks(remarks)
+    body = [(line, [cell.strip() for cell in row]) for line, row in rows]
     if body and _is_unit_row(body[0][1]):  # the second line of two-line headings
         below = zip(headings, [*body.pop(0)[1], *[""] * len(headings)], strict=False)
-        headings = [parse_heading(f"{each.text} {unit}".strip()) for each, unit in below]
-    while body and _is_footnote(body[-1][1]):
-        titles.append(body.pop())
-    for line, row in titles:
-        title = _CELL_BOUNDARY.sub(" ", ",".join(row)).strip()
-        place = f"the {'title' if line < head else 'footnote'} {title!r}"
-        table.labels.append(
-            _CurrencyAndScale(title_units(title), partial(_csv_error_factory(line), place))
-        )
+        headings = [parse_heading(f"{each.text} {cell}".strip()) for each, cell in below]
     model, columns = _parse_headings(headings, head, table, [row for _, row in body])
     seen: dict[str, int] = {}
     for line, row in body:
@@ -470,9 +488,8 @@ def _from_csv(text: str) -> _PriceTable:
         if name in seen:
             raise complain("", f"is a duplicate of {name} on line {seen[name]}")
         seen[name] = line
-        table.rows.append(
-            _ModelRow(name, prices, complain, columns, list(_row_labels(cells, complain)))
-        )
+        labels = [*_row_labels(cells, complain, table)]
+        table.rows.append(_ModelRow(name, prices, complain, columns, labels))
         numbers = (price_units(cell).rest for cell in prices.values())
         table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
     if not table.rows:
@@ -485,26 +502,21 @@ def _is_unit_row(row: Sequence[str]) -> bool:
     return all(each.is_only_units and (each.scales or each.currencies) for each in units)
 
 
-def _is_footnote(row: Sequence[str]) -> bool:
-    cells = [cell for cell in row if cell]
-    if len(cells) > 1:
-        return False
-    units = title_units(cells[0])
-    has_units = (units.scales or units.currencies) and not re.fullmatch(r"[!-~]+", cells[0])
-    return bool(has_units or _FOOTNOTE.match(cells[0]))
+def _has_price(row: Sequence[str]) -> bool:
+    """Whether a row prices a model. A row that is commented out does not."""
+    numbers = (price_units(cell).rest for cell in row[1:])
+    return not row[0].startswith("# ") and any(map(_PRICE.fullmatch, numbers))
 
 
 def _row_labels(
-    cells: Sequence[tuple[Heading, str]], complain: _Complain
+    cells: Sequence[tuple[Heading, str]], complain: _Complain, table: _PriceTable
 ) -> Iterator[_CurrencyAndScale]:
     for heading, cell in cells:
         error = partial(complain, f"the cell {cell!r}")
         if heading.role is Role.UNIT and cell and cell not in _DASHES:
             yield _unit_label(cell, error)
-        elif heading.role is Role.NOTE:
-            yield _CurrencyAndScale(note_units(cell), error)
-        elif heading.role is not Role.PRICE and re.search(r"(?i)\sper\s|\(per\s|每", cell):
-            yield _CurrencyAndScale(title_units(cell).as_mentions(), error)
+        elif heading.role is Role.NOTE or (heading.role is not Role.PRICE and _RATE.search(cell)):
+            yield from table.read_note(cell, error)
 
 
 def _parse_headings(
@@ -527,8 +539,10 @@ def _parse_headings(
             columns[heading.meter] = _CurrencyAndScale(heading.units, error)
         elif heading.role is not Role.IGNORED:
             is_title = heading is model or not any(any(row[index : index + 1]) for row in rows)
-            units = heading.units if is_title else heading.units.as_mentions()
-            table.labels.append(_CurrencyAndScale(units, error))
+            if is_title:
+                table.labels.append(_CurrencyAndScale(heading.units, error))
+            elif mentions_other_units(heading.text, table.unit):
+                table.free_text.append(error)
     return headings.index(model), columns
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from tallystick.prices.import_helpers import TOKENS
 from tallystick.prices.meters import BY_LABEL, Meter
-from tallystick.prices.table_units import Units, label_units, without_filler
+from tallystick.texts.table_units import Units, label_units, without_filler
 from tallystick_ledger.config.toml_json_parsing import did_you_mean
 
 

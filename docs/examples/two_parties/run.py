@@ -43,7 +43,7 @@ def set_up(operator: Path, provider: Path, consumer: Path) -> None:
     tallystick(operator, "unit new USD --issuer bank")
 
     join(operator, provider)
-    (provider / "prices.csv").write_text("model,input,output\necho,100,400\n")
+    (provider / "prices.csv").write_text("model,input USD/1M,output USD/1M\necho,100,400\n")
     tallystick(provider, "card publish --from prices.csv --provider provider")
 
     account, api_key = join(operator, consumer), secrets.token_hex()

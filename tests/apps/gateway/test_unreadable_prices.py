@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 
 from tallystick.errors import InvalidArgument, TallystickError
-from tallystick.prices import Bundled, ImportPolicy, Reason, Seller, data, open_book
+from tallystick.prices import BookUnreadable, Bundled, ImportPolicy, Reason, Seller, data, open_book
 from tallystick.resources import price_lists
 from tallystick_cli.commands.card.checks import check_rejections
 from tallystick_cluster.commands import dev
@@ -113,7 +113,7 @@ def test_one_changed_price_or_suffix_is_sold_or_refused(path, sell, write, divis
     ],
 )
 def test_a_refusal_names_the_field_and_concerns_only_its_model(path, field, value):
-    path.write_text(json.dumps({"m": CHAT | {field: value}}))
+    path.write_text(json.dumps({"m": CHAT | {field: value}, "n": CHAT}))
     with pytest.raises(ConfigurationError, match=f"m: {field} is"):
         read_prices(path, "USD")
     book = open_book(path)
@@ -121,6 +121,15 @@ def test_a_refusal_names_the_field_and_concerns_only_its_model(path, field, valu
         check_rejections(book, "prices.json", "acme", ["m", "n"])
     check_rejections(book, "prices.json", "acme", ["n"])
     check_rejections(book, "prices.json", "other", None)
+
+
+@pytest.mark.parametrize(
+    "change", [{"input_cost_per_token": "1e-6"}, {"litellm_provider": " acme "}]
+)
+def test_a_catalog_without_any_readable_price_is_refused(path, change):
+    path.write_text(json.dumps({"m": CHAT | change}))
+    with pytest.raises(BookUnreadable, match=r"can be read: m\b"):
+        open_book(path)
 
 
 @pytest.mark.parametrize(

@@ -43,6 +43,17 @@ def join_netting(do):
     )
 
 
+def test_the_published_prices_are_printed(do, run):
+    prices = do(publish("USD"))["prices"]
+    assert {x["meter"]: x["price"] for x in prices} == {
+        "input": "1000000000",
+        "output": "4000000000",
+    }
+    assert re.search(
+        r"^code\toutput\t.*\t4.00 USD$", run(*publish("USD").split()).out, re.MULTILINE
+    )
+
+
 def test_an_issuer_is_told_which_amounts_are_hidden(do, run):
     do("transfer till shop 37 USD", "account open --unit USD --name unused -k alice")
     do("key add audit --scope audit")

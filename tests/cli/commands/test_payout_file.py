@@ -1,7 +1,7 @@
 """The decisions of the payout file's reader, without a ledger."""
 
 import pytest
-from tests.cli.commands.payout_files import REFUSED, SAME_PAYOUT, WITH_NOTICE
+from tests.cli.commands.payout_files import AMBIGUOUS, REFUSED, SAME_PAYOUT
 
 from tallystick import InvalidArgument
 from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry
@@ -38,17 +38,24 @@ def test_an_ordinary_form_is_the_same_payout(read, text):
     assert file.problems == file.doubts == {}
     rows = sorted((row.key, row.account, row.amount) for row in file.rows)
     assert rows == [("pay-1", SHOP, 12_500_000_000), ("pay-2", SHOP, 3_000_000_000)]
-    assert any("are paid in USD" in each for each in file.notices) == (text in WITH_NOTICE)
+
+
+def causes(read, text):
+    try:
+        file = read(text)
+    except InvalidArgument as error:
+        return f"{error.details}\n{error.advice}"
+    return "\n".join(f"Line {n}: {each}" for n, each in (file.problems or file.doubts).items())
 
 
 @pytest.mark.parametrize("text", BY_THE_READER)
 def test_a_problem_is_found_with_its_cause(read, text):
-    try:
-        file = read(text)
-        causes = [f"Line {line}: {each}" for line, each in (file.problems or file.doubts).items()]
-    except InvalidArgument as error:
-        causes = [error.details, error.advice]
-    assert REFUSED[text] in "\n".join(causes)
+    assert REFUSED[text] in causes(read, text)
+
+
+@pytest.mark.parametrize("text", AMBIGUOUS)
+def test_an_ambiguous_file_is_refused_with_the_heading_that_settles_it(read, text):
+    assert "amount (USD)" in causes(read, text)
 
 
 @pytest.mark.parametrize(

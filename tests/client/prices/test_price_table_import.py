@@ -21,13 +21,13 @@ def price(data: str | bytes, model: str = "acme-large", unit: str = "USD") -> in
     [
         CSV,
         "model;input;output\r\nacme-large;1,50;6\r\n\r\n;;\r\n",
-        "sep=;\nPrices of 2026;;\n;;\nModel;Input (USD);Output (USD)\nacme-large;1,5;6,00\n",
+        "sep=;\nPrices of 2026;;\n;;\nModel;Input (USD/1M);Output (USD/1M)\nacme-large;1,5;6,00\n",
         "Model\tInput price per 1M tokens\tOutput price per 1M tokens\nacme-large\t1.5\t6.000\n",
         'model,note,output,input\nacme-large,"our best, so far",6,"1,50"\n',
         'model,input,cached input,output\nacme-large,1.5,"1.500 USD",6\n',
         '["acme-large"]\ninput = 1.50\noutput = 6\n',
         '"model";"input";"output";"Remarks"\r\n"acme-large";"1,50E+00";"6";"our\nbest"\r\n',
-        '# ours\nunit = "USD"\nacme-large = {input = 1.5, output = "6,00"}\n',
+        '# ours\nunit = "USD per 1M"\nacme-large = {input = 1.5, output = "6,00"}\n',
     ],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -5,6 +5,8 @@ import pytest
 from tallystick.prices import BookUnreadable, Seller, import_book
 
 HEAD = "model,input,output"
+SETTLE = r".*as in 'input \(USD per 1M tokens\)'"
+STATED = "model,input (USD/1M),output (USD/1M)"
 PER_MILLION, PER_THOUSAND, PER_TOKEN = "m,3,15", "m,0.003,0.015", "m,3e-06,0.000015"
 EXPECTED = {"input": 3_000_000_000, "output": 15_000_000_000}
 
@@ -41,11 +43,11 @@ SCALES = [
 def test_declared_price_scale_is_applied_in_any_position(scale, row):
     _, first, second = row.split(",")
     for text in (
-        f"Acme price list 2026: {scale},,\n{HEAD}\n{row}",
+        f"Prices: {scale},,\n{HEAD}\n{row}",
         f"{HEAD}\n{row}\n\n* All prices {scale}",
         f"model,Input ({scale}),Output price {scale}\n{row}",
         f"{HEAD},unit\n{row},{scale}",
-        f"# Acme, prices {scale}\n[m]\ninput = {first}\noutput = {second}",
+        f"# Prices {scale}\n[m]\ninput = {first}\noutput = {second}",
     ):
         assert read(text) == ("USD", EXPECTED), text
 
@@ -54,7 +56,7 @@ def test_declared_price_scale_is_applied_in_any_position(scale, row):
     "text",
     [
         f"Prices per 1,000 tokens\n{HEAD}\n{PER_THOUSAND}",
-        f"Model prices,,\n{HEAD},notes\n{PER_THOUSAND},per 1K tokens",
+        f"{HEAD},notes\n{PER_THOUSAND},per 1K tokens",
         f"{HEAD},per\n{PER_THOUSAND},1000\nn,1,2,1M",
         f"Model (prices per 1K),input,output\n{PER_THOUSAND}",
         f"{HEAD},USD per 1K tokens\n{PER_THOUSAND}",
@@ -74,12 +76,9 @@ def test_declared_price_scale_is_applied_in_any_position(scale, row):
         f"{HEAD},cached input,cache write\n{PER_MILLION},-,N/A",
         f"{HEAD}\n,USD/1K,(USD per 1K tokens)\n{PER_THOUSAND}",
         f"Unit,1K tokens,\n{HEAD}\n{PER_THOUSAND}",
-        f"Input/output token prices\n{HEAD}\n{PER_MILLION}",
-        f"Acme Pro token prices for 7B models, https://example.org/1k\n{HEAD}\n{PER_MILLION}",
-        f"Acme prices for input tokens and output tokens, 12/10/2026\n{HEAD}\n{PER_MILLION}",
-        f"通义千问 prices for 2026\n{HEAD}\n{PER_MILLION}",
-        f"{HEAD},notes\n{PER_MILLION},128K tokens; search is 9 EUR per 1K calls; max 1000 tokens",
-        f"1K tokens are 750 words\nmodel,input/1M,output/1M\n{PER_MILLION}",
+        f"{HEAD},notes\n{PER_MILLION},<b>flagship</b>; A/B test; 1M context; 128K tokens",
+        f"1K tokens are 750 words\n{STATED},notes\n{PER_MILLION},search is 9 EUR per 1K calls",
+        f"{STATED}\n# old,1,2\n{PER_MILLION}\nAsk us for a quote, or call",
         'unit = "usd"\n[m]\ninput = 3\noutput = 15\ncache_read = "-"',
         'unit = "USD/1K"\n[m]\nprompt = 0.003\ncompletion = 0.015',
     ],
@@ -110,7 +109,7 @@ def test_submeter_headings_map_to_their_meters(heading, meter):
     ("text", "seller_unit", "currency"),
     [
         (f"Preise in EUR\n{HEAD}\n{PER_MILLION}", "USD", "EUR"),
-        (f"Acme 2026 (euros)\n{HEAD}\n{PER_MILLION}", "USD", "EUR"),
+        (f"Prices (euros)\n{HEAD}\n{PER_MILLION}", "USD", "EUR"),
         ("model;input;output\nm;3,00 €;15,00 €", "USD", "EUR"),
         (f"{HEAD},currency\n{PER_MILLION},gbp", "USD", "GBP"),
         (f"单位:元/千tokens\n模型,输入,输出\n{PER_THOUSAND}", "USD", "CNY"),
@@ -120,7 +119,7 @@ def test_submeter_headings_map_to_their_meters(heading, meter):
         (f"Prices in CAD\n{HEAD}\nm,$3,$15", "USD", "CAD"),
         (f"model,input (CRD),output\n{PER_MILLION}", "USD", "CRD"),
         (f"{HEAD}\nm,3 GOLD,15", "USD", "GOLD"),
-        (f"Minimum top-up $5\n{HEAD}\n{PER_MILLION}", "EUR", "EUR"),
+        (f"Prices in CRD\n{HEAD}\n{PER_MILLION}", "CRD", "CRD"),
     ],
 )
 def test_a_declared_currency_is_honoured(text, seller_unit, currency):
@@ -131,21 +130,27 @@ def test_a_declared_currency_is_honoured(text, seller_unit, currency):
     ("text", "message"),
     [
         (f"per 1K tokens\nmodel,input/1M,output\n{PER_MILLION}", "line 2: .* but also per 1,000"),
-        (f"1K tokens are 750 words\n{HEAD}\n{PER_MILLION}", "line 1: the title .* suggests"),
-        (f"Prices in thousands\n{HEAD}\n{PER_MILLION}", "line 1: .* suggests"),
-        (f"Prices for 1000 users\n{HEAD}\n{PER_MILLION}", "line 1: .* suggests"),
-        (f"Prices for 100K tokens or fewer\n{HEAD}\n{PER_MILLION}", "line 1: .* suggests"),
-        (f"Tuning: $0.008 per 1K tokens\n{HEAD}\n{PER_MILLION}", "line 1: .* suggests"),
+        (f"1K tokens are 750 words\n{HEAD}\n{PER_MILLION}", f"line 1: {SETTLE}"),
+        (f"Prices in thousands\n{HEAD}\n{PER_MILLION}", "line 1: .* fraction or multiple"),
+        (f"Prices for 1000 users\n{HEAD}\n{PER_MILLION}", f"line 1: {SETTLE}"),
+        (f"Prices for 100K tokens or fewer\n{HEAD}\n{PER_MILLION}", f"line 1: {SETTLE}"),
+        (f"Tuning: $0.008 per 1K tokens\n{HEAD}\n{PER_MILLION}", f"line 1: {SETTLE}"),
         (f"{HEAD},notes\n{PER_THOUSAND},per 1K\nn,1,2,", "line 2: .*input of n has no scale"),
-        (f"{HEAD},notes\n{PER_THOUSAND},old price per 1K", "line 2: .* suggests"),
+        (f"{HEAD},notes\n{PER_THOUSAND},old price per 1K", f"line 2: {SETTLE}"),
         (f"{HEAD}\nn,1,2\nPrices per 1K tokens\n{PER_THOUSAND}", "line 3: the row has no price"),
-        (f"Acme, per 1K characters\n{HEAD}\n{PER_MILLION}", "other than tokens"),
+        (f"Per 1K characters\n{HEAD}\n{PER_MILLION}", "other than tokens"),
         (f"model,input per 500 tokens,output\n{PER_MILLION}", "per 500 tokens; convert"),
         (f"model,input per request,output\n{PER_MILLION}", "other than tokens"),
-        (f"Prices in US cents\n{HEAD}\n{PER_MILLION}", "fraction of a currency"),
-        (f"Prices in credits\n{HEAD}\n{PER_MILLION}", "mentions CREDITS"),
+        (f"Prices in US cents\n{HEAD}\n{PER_MILLION}", "fraction or multiple"),
+        (f"Prices in credits\n{HEAD}\n{PER_MILLION}", SETTLE),
         (f"Prices in EUR\n{HEAD}\nm,$3,$15", "is in USD, and others are in EUR"),
-        (f"{HEAD},notes\n{PER_MILLION},billed in EUR", "mentions EUR"),
+        (f"{HEAD},notes\n{PER_MILLION},billed in EUR", SETTLE),
+        (f"{HEAD},notes\n{PER_MILLION},precios por mil tokens", f"line 2: {SETTLE}"),
+        (f"Acme\nUSD per 1M tokens\n{HEAD}\n{PER_MILLION}", f"line 1: {SETTLE}"),
+        (f"Acme\nmodel,input/1M,output/1M\n{PER_MILLION}", f"line 1: {SETTLE}"),
+        (f"model,input (thousand USD),output\n{PER_MILLION}", "fraction or multiple"),
+        (f"{STATED}\n{PER_MILLION}\nnew-model,,", "line 3: the row has no price"),
+        (f"{STATED}\n{PER_MILLION}\nAcme Large,TBD,TBD", "line 3: input is not a valid price"),
         (f"{HEAD},unit\n{PER_MILLION},each half hour", "unknown unit"),
         (f"{HEAD},input >200K\n{PER_MILLION},6", "looks like a length band"),
         (f"{HEAD},batch input\n{PER_MILLION},6", "is unknown; name it"),
@@ -154,12 +159,12 @@ def test_a_declared_currency_is_honoured(text, seller_unit, currency):
         (f"{HEAD}\nm,3,n/a", "output is not a valid price"),
         (f"{HEAD}\nm,3²,15", "input is not a valid price"),
         ("model,input per token\nm,0.0000000000000001", "input is not a valid price"),
-        ("[m]\ninput = 0.003  # per 1K tokens", "line 2: the comment suggests"),
+        ("[m]\ninput = 0.003  # per 1K tokens", 'line 2: .*unit = "USD per 1M tokens"'),
         (f"{HEAD}\nm,#DIV/0!,15 USD", "input is not a valid price"),
         (f"{HEAD}\nm,3K,15", "input is not a valid price"),
         ('unit = ""\n[m]\ninput = 3', "unknown unit"),
-        (f"Acme,1K-token prices\n{HEAD}\n{PER_MILLION}", "line 1: .* suggests"),
-        (f"Price list v2 EUR\n{HEAD}\n{PER_MILLION}", "mentions EUR"),
+        (f"Acme,1K-token prices\n{HEAD}\n{PER_MILLION}", f"line 1: {SETTLE}"),
+        (f"Price list v2 EUR\n{HEAD}\n{PER_MILLION}", SETTLE),
         ("PK\x03\x04\x14\0", "CSV UTF-8"),
     ],
 )

@@ -89,6 +89,11 @@ def test_a_request_id_cannot_pass_for_a_total(tmp_path, rows):
     assert len(read(tmp_path, f"id,prompt_tokens,time\n{rows}")) == 2
 
 
+def test_a_row_of_units_is_no_request(tmp_path):
+    (request,) = read(tmp_path, "id,prompt_tokens,model\n,tokens,(name)\nHOLD,5,m")
+    assert request.line == 3
+
+
 @pytest.mark.parametrize(
     "time", ["01/Dec/2026:11:00:00 +0100", "2026/12/1 10:00", "1.12.2026 10:00:00"]
 )

@@ -28,7 +28,6 @@ custody_app = typer.Typer(no_args_is_help=True, help="Protect the money of manag
 _IMPORT_WARNINGS = {
     "ignored_columns": "ignored columns",
     "disabled": "disabled, not added",
-    "unknown_statuses": "added with an unknown status",
     "unknown_models": "models not on sale",
 }
 _Name = Annotated[str, typer.Argument(help="The customer's name or account.")]

@@ -1,16 +1,21 @@
-"""Adds a team's members from a staff list, and reports what it did not use."""
+"""Adds a team's members from a staff list, and reports what it did not use.
+
+A column that may change a budget or a person's state is read, or the file is refused. So a number
+or a date is ignored only under a heading that is known to mean something else.
+"""
 
 import re
 import unicodedata
 from asyncio import to_thread
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
 from tallystick import ConfigurationError, InvalidArgument
+from tallystick.texts.free_text import find_objection
 from tallystick.texts.settings_files import validate_settings
+from tallystick.texts.table_units import declared_units, price_units
 from tallystick.texts.timestamps import parse_instant, parse_zone
 from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -25,22 +30,38 @@ from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.status import read_offers
 
 _TERMS: Final = (*WINDOWS, "expires", "models")
-# The values of the columns `enabled` and `status` that are understood. Slack has roles there.
+_STATES: Final = ("enabled", "disabled", "status")
+_YES: Final = re.compile("true|y(es)?|1|x|wahr|ja|是")
+_NO: Final = re.compile("false|no?|0|falsch|nein|否")
+# The statuses that are understood. Slack has roles there.
 _DISABLED: Final = re.compile(
-    "false|no?|0|archived|blocked|deactivated|deprovisioned|disabled|inactive|suspended|terminated"
+    "archived|blocked|deactivated|deprovisioned|disabled|inactive|staged|suspended|terminated"
+    "|已?[停禁]用|已?离职"
 )
 _ENABLED: Final = re.compile(
-    "|true|y(es)?|1|active|enabled|password_expired|provisioned|recovery|member|admin|"
-    "(primary )?owner"
+    "active|enabled|password.(expired|reset)|locked.out|pending user action|provisioned|recovery"
+    "|(invited |full )?member|bot|((single|multi).channel )?guest|在职|正常|启用"
+    "|(primary )?(workspace |org )?(primary )?(admin|owner)"
 )
-_LIKE_BUDGET: Final = re.compile(r"budget|limit|quota|allowance|\bcap\b|预算|额度|限额")
+# The last word of a heading whose numbers are not amounts, or a mark of an export's own column.
+_NOT_AN_AMOUNT: Final = re.compile(
+    r"(?!.*\bper\b).*\b(u?id|pk|no|nr|number|code|index|row|(tele)?phone|mobile|fax|tel|ext"
+    r"|extension|zip|floor|room|desk|seat|office|site|location|building|address|department|dept"
+    r"|team|group|cent(er|re)|level|grade|age|year of birth|timestamp|not before|attributes"
+    r"|password)|.*([号號]|电话|手机|部门|nummer|userid|postcode|(read|upload) only)|has .*"
+    r"|billing active|unnamed \d+"
+)
+# In a heading whose dates do not end a membership.
+_NOT_AN_END: Final = re.compile(
+    r"^date$|\b(creat|updat|modif|chang|activ|start|hire|join|birth|since|added|invited)"
+    "|last (log|sign|seen)|read only|timestamp|入职|创建|生日"
+)
+_DATE: Final = re.compile(r"\d{1,4}[-/.年]\d\d?[-/.月]\d{1,4}日?")
 _NUMBER: Final = re.compile(r"\d[\d\s.,']*")
-_NOTE: Final = re.compile(r"#(\D.*)?|(grand )?total:?|sum|合计|总计", re.IGNORECASE)
+_SUM: Final = re.compile(r"(grand )?total:?|sum|合计|总计", re.IGNORECASE)
 _ADDRESS: Final = re.compile(r"(?:[^@]*<(?=.*>))?(?:mailto:)?([^\s<>,;|]+@[^\s<>,;|]+)>?")
 _YEAR_FIRST: Final = re.compile(r"(?P<year>\d{4})[-/.年](?P<month>\d\d?)[-/.月](?P<day>\d\d?)日?")
 _DAY_FIRST: Final = re.compile(r"(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})")
-_SIGNS: Final = {"USD": ("US$", "$"), "EUR": ("€",), "GBP": ("£",), "CNY": ("¥", "元")}
-_CURRENCY: Final = re.compile(r"US\$|[$€£¥元]|USD|EUR|GBP|CNY")
 _MAX_SHOWN_CHARACTERS: Final = 60
 
 
@@ -52,21 +73,18 @@ class StaffList:
         members: The members to add.
         ignored_columns: The headings of the columns that were not used.
         disabled: The people who are left out, because their accounts are disabled.
-        unknown_statuses: The members that are added although their status is not understood.
         unknown_models: The members' models that the gateway does not sell at present.
     """
 
     members: list[NewMember]
     ignored_columns: list[str]
     disabled: list[str]
-    unknown_statuses: list[str]
     unknown_models: tuple[str, ...] = ()
 
     def warnings(self) -> dict[str, list[str]]:
         return {
             "ignored_columns": self.ignored_columns,
             "disabled": self.disabled,
-            "unknown_statuses": self.unknown_statuses,
             "unknown_models": [*self.unknown_models],
         }
 
@@ -96,36 +114,38 @@ async def import_staff(
 
 def read_members(text: str, amounts: AmountFormat, zone: str) -> StaffList:
     """Reads a staff list. Raises `Rejected` with the number of the line at fault."""
-    table, unit = read_table(text), amounts.decimals[0]
+    unit = amounts.decimals[0]
+    table = read_table(text, unit)
     _check_terms(table.columns, unit)
     members: dict[str, NewMember] = {}
     disabled = []
-    unknown: list[str] = []
-    used = {column for column in table.columns if column.field in _TERMS}
+    stated: list[bool] = []
+    used = {column for column in table.columns if column.field in (*_TERMS, *_STATES)}
     for number, cells in table.rows.items():
         sources = _choose_columns(table.columns, cells)
         fields = {name: cells[column.index] for name, column in sources.items()}
-        if _is_note(cells[0], fields.get("member", "")):
+        if _SUM.fullmatch(cells[0]) and "@" not in fields.get("member", ""):
             continue
         used.update(sources.values())
-        statuses = [fields.get(name, "") for name in ("enabled", "status")]
-        if any(_DISABLED.fullmatch(each.lower()) for each in statuses):
-            disabled.append(_shown(fields.get("member", f"#{number}")))
-            continue
         try:
-            _check_unused_cells(table.columns, cells, unit)
+            if _is_disabled(table.columns, cells):
+                disabled.append(_shown(fields.get("member", f"#{number}")))
+                continue
+            in_row = _stated_units(sources, fields, unit)
+            _check_unused_cells(table.columns, cells, unit, is_stated=all(in_row))
             member = read_member(_plain_fields(fields, unit, table.delimiter), amounts, zone)
             if members.setdefault(member.identity, member) is not member:
                 raise Rejected("%(member)s is listed twice.", member=member.identity)
         except Rejected as reason:
             raise table.error_at(number, reason) from None
-        unclear = (each for each in statuses if not _ENABLED.fullmatch(each.lower()))
-        unknown += (f"{member.identity} ({_shown(each)})" for each in unclear)
+        stated += in_row
+    if stated:
+        _check_remarks(table, unit, is_stated=all(stated))
     if disabled and not members:
         raise Rejected("All accounts in the file are disabled.", "file")
     if not members:
         raise Rejected("The file lists no members.", "file")
-    return StaffList([*members.values()], _ignored_columns(table, used), disabled, unknown)
+    return StaffList([*members.values()], _ignored_columns(table, used), disabled)
 
 
 def read_member(given: Mapping[str, str], amounts: AmountFormat, zone: str) -> NewMember:
@@ -168,42 +188,105 @@ def _choose_columns(columns: list[Column], cells: list[str]) -> dict[str, Column
     return chosen
 
 
-def _is_note(first_cell: str, member: str) -> bool:
-    """Whether a row is a comment or a sum."""
-    has_address = "@" in member and member != first_cell
-    return bool(_NOTE.fullmatch(first_cell)) and not has_address
+def _is_disabled(columns: list[Column], cells: list[str]) -> bool:
+    """Whether any column says so. Raises `Rejected` for a state that is not understood."""
+    unclear = []
+    for column, cell in zip(columns, cells, strict=False):
+        if column.field not in _STATES or not cell:
+            continue
+        off, on = (_YES, _NO) if column.field == "disabled" else (_NO, _YES)
+        if off.fullmatch(cell.lower()) or _DISABLED.fullmatch(cell.lower()):
+            return True
+        if not on.fullmatch(cell.lower()) and not _ENABLED.fullmatch(cell.lower()):
+            unclear.append(column)
+    if unclear:
+        raise Rejected(
+            "Cannot tell from %(value)s in the column %(name)s whether the person is active. "
+            "Write active or disabled.",
+            value=_shown(cells[unclear[0].index]),
+            name=_shown(unclear[0].heading),
+        )
+    return False
 
 
 def _check_terms(columns: list[Column], unit: str) -> None:
     """Refuses a term that has two columns, and a budget in another unit."""
     terms = [column for column in columns if column.field in _TERMS]
     for column in terms:
-        heading = unicodedata.normalize("NFKC", column.heading)
-        stated = {*REMARK.findall(heading), *_CURRENCY.findall(heading)}
-        is_foreign = column.field in WINDOWS and stated - {unit, *_SIGNS.get(unit, ())}
-        if is_foreign or sum(other.field == column.field for other in terms) > 1:
+        stated = _units_in_heading(column.heading) if column.field in WINDOWS else []
+        is_repeated = sum(other.field == column.field for other in terms) > 1
+        if is_repeated or not all(_is_unit(each, unit) for each in stated):
             raise _unknown_column_error(column.heading)
 
 
-def _check_unused_cells(columns: list[Column], cells: list[str], unit: str) -> None:
-    """Refuses to ignore an amount of money, because the member would get another budget."""
+def _units_in_heading(heading: str) -> list[str]:
+    text = unicodedata.normalize("NFKC", heading)
+    signs = [x for x in REMARK.sub("", text) if unicodedata.category(x) == "Sc" or x == "%"]
+    return [*REMARK.findall(text), *signs]
+
+
+def _is_unit(text: str, unit: str) -> bool:
+    found = declared_units(text, [unit])
+    return found is not None and not found.scales and found.allows(unit)
+
+
+def _stated_units(sources: dict[str, Column], fields: dict[str, str], unit: str) -> list[bool]:
+    """Returns whether the table states the unit, for each amount in a row."""
+    budgets = [x for x in WINDOWS if any(map(str.isdigit, fields.get(x, "")))]
+    if budgets and "currency" in fields and not _is_unit(fields["currency"], unit):
+        raise _unknown_column_error(sources["currency"].heading)
+    return [
+        "currency" in fields
+        or bool(_units_in_heading(sources[x].heading) or price_units(fields[x]).currencies)
+        or unit in fields[x]
+        for x in budgets
+    ]
+
+
+def _check_remarks(table: StaffTable, unit: str, *, is_stated: bool) -> None:
+    remark = find_objection(table.remarks, unit, is_stated=is_stated)
+    if remark is None:
+        return
+    if remark.contradicts(unit):
+        reason = Rejected("It declares another unit. Give the budgets in %(unit)s.", unit=unit)
+    else:
+        window = next(each.field for each in table.columns if each.field in WINDOWS)
+        reason = Rejected(
+            "This text may give a unit, and the table states none. State it in each budget's "
+            "heading, as in %(heading)s, or delete the text.",
+            heading=f"{window} ({unit})",
+        )
+    raise table.error_at(remark.line, reason)
+
+
+def _check_unused_cells(
+    columns: list[Column], cells: list[str], unit: str, *, is_stated: bool
+) -> None:
+    """Refuses to ignore what may be an amount, its unit, a last day or a person's state."""
     if any(cells[len(columns) :]):
         raise Rejected("It has more cells than the header.")
     for column, cell in zip(columns, cells, strict=False):
         if column.field or not cell:
             continue
-        number = _CURRENCY.sub("", cell).removesuffix(unit).strip()
-        if _NUMBER.fullmatch(number) and (number != cell or _is_like_budget(column.heading)):
-            raise _unknown_column_error(column.heading)
+        words, number = _words(column.heading), price_units(cell).rest.removesuffix(unit).strip()
+        if _DATE.fullmatch(cell):
+            may_matter = not _NOT_AN_END.search(words)
+        elif _NUMBER.fullmatch(number):
+            is_row_number = not words and not column.index
+            may_matter = number != cell or not (is_row_number or _NOT_AN_AMOUNT.fullmatch(words))
+        else:
+            units = None if is_stated else declared_units(cell)
+            is_foreign = units is not None and not units.allows(unit)
+            may_matter = is_foreign or bool(_DISABLED.fullmatch(cell.lower()))
+        if may_matter:
+            raise _unknown_column_error(column.heading or f"#{column.index + 1}")
 
 
 @lru_cache(limits.MAX_IMPORT_COLUMNS)
-def _is_like_budget(heading: str) -> bool:
-    text = heading.lower()
-    if "storage" in text:  # Google Workspace has such a limit
-        return False
-    is_misspelled = get_close_matches(text, WINDOWS, cutoff=0.75)
-    return bool(is_misspelled or _LIKE_BUDGET.search(text) or _CURRENCY.search(heading))
+def _words(heading: str) -> str:
+    """Returns a heading's words in lower case, also those of `postalCode`."""
+    spaced = re.sub("(?<=[a-z])(?=[A-Z])", " ", heading)
+    return " ".join(re.findall(r"[^\W_]+", spaced.lower()))
 
 
 def _ignored_columns(table: StaffTable, used: set[Column]) -> list[str]:
@@ -239,8 +322,8 @@ def _identity(text: str) -> str:
 def _plain_amount(text: str, unit: str, delimiter: str) -> str:
     """Removes the currency's sign, and reads a comma where it has only one meaning."""
     text = unicodedata.normalize("NFKC", text)
-    for sign in _SIGNS.get(unit, ()):
-        text = text.removeprefix(sign).removesuffix(sign).strip()
+    if (units := price_units(text)).allows(unit) and not units.scales:
+        text = units.rest
     if re.fullmatch(r"\d{1,3}(,\d{3})+\.\d+|\d{1,3}(,\d{3}){2,}", text):
         return text.replace(",", "")
     if re.fullmatch(r"(\d+|\d{1,3}([. ]\d{3})+),(\d{1,2}|\d{4,})|0,\d+", text):
@@ -253,7 +336,8 @@ def _plain_amount(text: str, unit: str, delimiter: str) -> str:
 def _unknown_column_error(heading: str) -> Rejected:
     return Rejected(
         "Cannot use the column %(name)s. Expected each of email, name, daily, monthly, total, "
-        "expires and models at most once, with amounts in the seller's unit.",
+        "expires and models at most once, with amounts in the seller's unit. Delete the column "
+        "if it is none of these.",
         "file",
         name=_shown(heading),
     )

@@ -7,10 +7,13 @@ import io
 import json
 import re
 import unicodedata
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from tallystick.texts.csv_tables import read_csv
+from tallystick.texts.free_text import Remark, split_remarks
 from tallystick_gateway import limits
 from tallystick_gateway.problems.errors import Rejected
 from tallystick_ledger.errors import SavedTextError
@@ -29,15 +32,21 @@ _HEADINGS: Final = (
     ("first_name", "(first|given)name"),
     ("last_name", "(last|family|sur)name"),
     ("enabled", "(account|is)?(enabled|active)"),
-    ("status", "(oktauser|account)?status"),
+    ("disabled", "(account|is)?(suspended|disabled|blocked|locked|archived|deleted|inactive)"),
+    ("disabled", "deactivated|terminated|banned|left|gesperrt|deaktiviert|已?[停禁]用|已?离职"),
+    ("status", "(oktauser|account|employment)?status|状态"),
     ("daily", "(daily|perday)(budget|limit|cap)?|每日(预算)?|每天|日预算"),
     ("monthly", "(monthly|permonth)(budget|limit|cap)?|每月(预算)?|月预算"),
     ("total", "(total|intotal|lifetime)(budget|limit|cap)?|总计|总预算"),
+    ("currency", "(budget)?currency(code)?|ccy|währung|devise|moneda|币种|货币"),
     ("expires", "expires(at|on)?|(expiry|expiration)(date)?|validuntil|到期(日|时间)?"),
+    ("expires", "(contract)?end(date|s|son)?|lastday|terminationdate"),
     ("models", "(allowed)?models?|模型"),
 )
 REMARK: Final = re.compile(r"[(\[]([^()\[\]]*)[)\]]")  # in a heading, such as its unit
 _ADDRESS: Final = re.compile(r"[^@,;\s]+@[^@,;\s]+")
+_NAME: Final = re.compile(r"\w[\w.-]*", re.ASCII)
+_TERM: Final = re.compile(r"\D?[0-9][-0-9.,/ ]*\S{0,3}")
 _JSON_START: Final = re.compile(r'\s*(\[\s*[{\]]|\{\s*")')
 _JSON_LISTS: Final = ("users", "results", "value")
 
@@ -59,6 +68,7 @@ class StaffTable:
     columns: list[Column]
     rows: dict[int, list[str]]
     delimiter: str = ""
+    remarks: Sequence[Remark] = ()
 
     def error_at(self, number: int, reason: Rejected) -> Rejected:
         if self.delimiter:
@@ -66,16 +76,16 @@ class StaffTable:
         return Rejected("Entry %(entry)s: %(reason)s", "file", entry=number, reason=reason)
 
 
-def read_table(text: str) -> StaffTable:
+def read_table(text: str, unit: str) -> StaffTable:
     """Checks a file's size, and then splits it. Raises `Rejected` if it is not a staff list."""
     if len(text) > limits.MAX_IMPORT_CHARACTERS:
         most = limits.MAX_IMPORT_CHARACTERS
         raise Rejected("The file has more than %(most)s characters.", "file", most=most)
     text = text.removeprefix("\N{BYTE ORDER MARK}")
-    return _read_json(text) if _JSON_START.match(text) else _read_csv(text)
+    return _read_json(text) if _JSON_START.match(text) else _read_csv(text, unit)
 
 
-def _read_csv(text: str) -> StaffTable:
+def _read_csv(text: str, unit: str) -> StaffTable:
     lines = [*io.StringIO(text.rstrip(",;\t\r\n "), newline="")]
     _check_row_count(len(lines))
     for number, line in enumerate(lines, 1):
@@ -92,16 +102,30 @@ def _read_csv(text: str) -> StaffTable:
     try:
         if (found := read_csv("".join(lines), _is_header)) is None:
             raise _no_header_error()
-        rows = {number: [cell.strip() for cell in row] for number, row in found.rows}
+        columns = _columns(found.header)
+        body, remarks = split_remarks(found, partial(_has_member, columns), [unit])
+        rows = {number: [cell.strip() for cell in row] for number, row in body}
         titles = [*found.title_rows()]
     except SavedTextError as error:
         raise _line_error(error.line, Rejected("Its quotes are unbalanced.")) from None
-    columns = _columns(found.header)
     places = [each.index for each in columns if each.field == "member"]
     for number, cells in titles:
         if any(_ADDRESS.fullmatch(cells[index]) for index in places if index < len(cells)):
             raise _line_error(number, Rejected("It is above the header. Move the header up."))
-    return StaffTable(columns, rows, found.delimiter)
+    return StaffTable(columns, rows, found.delimiter, remarks)
+
+
+def _has_member(columns: list[Column], cells: list[str]) -> bool:
+    """Whether a row has an address, a name without spaces, or a term. A comment has none."""
+    if cells[0].startswith("#"):
+        return any(map(_ADDRESS.fullmatch, cells[1:]))
+    known = [(column, cell) for column, cell in zip(columns, cells, strict=False) if column.field]
+    return any(
+        _ADDRESS.search(cell) or _NAME.fullmatch(cell)
+        if column.field == "member"
+        else _TERM.fullmatch(cell)
+        for column, cell in known
+    )
 
 
 def _is_header(cells: list[str]) -> bool:
@@ -137,6 +161,8 @@ def _flatten(user: dict[str, object]) -> dict[str, str]:
     cells = {}
     for name, value in user.items():
         items = value if isinstance(value, list) else [value]
+        if isinstance(value, dict):  # only a number in it could be a budget
+            items = [x for x in value.values() if isinstance(x, str) and _TERM.fullmatch(x)][:1]
         cells[name] = ",".join(str(item).strip() for item in items if isinstance(item, str | bool))
     return cells
 

@@ -158,7 +158,6 @@ class MemberSecret(NamedSecret):
 class ImportedMembers(ListOf[MemberSecret]):
     ignored_columns: list[str]
     disabled: list[str]
-    unknown_statuses: list[str]
     unknown_models: list[str]
 
 

@@ -1,6 +1,7 @@
 """`tallystick card`: commands that publish, withdraw and inspect rate cards."""
 
 import time
+from dataclasses import replace
 from typing import Annotated, Any, Final
 
 import typer
@@ -99,7 +100,7 @@ def publish(
     free_zeros: FreeZerosOption = False,
     same_as_parents: SameAsOption = False,
 ) -> None:
-    """Publish a provider's prices from a price catalog as a rate card.
+    """Publish a provider's prices from a price catalog as a rate card, and print them.
 
     Requires an OWNER or PRICE key. The card uses the catalog's prices for the day it takes effect.
 
@@ -133,12 +134,16 @@ def publish(
             later=later,
             doubtful=True,  # already checked above
         )
+        cards = [read_card(opened, each.card.hex()) for each in made]
+        prices = [(x, line) for x in cards for line in x.lines if not line.flags & Flags.SAME_AS]
+        table = Table(LINE_COLUMNS, [line_cells(opened, *each) for each in prices])
     notes = unsafe_name_warnings(models) + gap_notes(book, card, models)
     notes += [] if later else change_notes(card, book.later(card, models), models)
     report = _report_published(made, called or provider, left_out, notes)
+    report.data["prices"] = [line_data(*each) for each in prices]
     if model is None:
         report.data["left_out"] = sum(line.model == ANY for line in card.lines)
-    options.print(report)
+    options.print(replace(report, table=table))
 
 
 def _report_published(

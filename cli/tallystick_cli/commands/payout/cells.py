@@ -7,24 +7,19 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from tallystick.prices.table_units import label_units
 from tallystick.statements.exports.finops_focus_export import CURRENCIES
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.hexadecimal import digits_of
+from tallystick.texts.table_units import NOT_WHOLE, label_units
 from tallystick_cli.support.address_book import AddressBook
 from tallystick_cli.support.session import UnitFormat
 from tallystick_ledger.ids import AccountId
 
-SCALE: Final = re.compile(
-    r"\b(cents?|minor|nano|micro|milli|thousands?|millions?|tausend)\b|'000|[千万]元|单位.?分",
-    re.IGNORECASE,
-)
-"""Words which say that amounts are not in whole units."""
 NUMBER: Final = re.compile(r"([A-Z]{3,4} )?[0-9][0-9.,' ]*([A-Z]{3,4})?")
 
 _COINS: Final = frozenset({"BTC", "XBT", "ETH", "SOL", "XLM", "XRP", "DAI", "EURC", "PYUSD"})
 # Codes that are more often a word, a name or a country.
-_HOMONYMS: Final = frozenset({"ALL", "AMD", "BOB", "CHE", "CUP", "KR", "TOP", "XXX"})
+_HOMONYMS: Final = frozenset({"ALL", "AMD", "BOB", "CHE", "CUP", "TOP", "XXX"})
 _ACCOUNT: Final = re.compile(r"[0-9a-fA-F]{32}|[A-Za-z][\w.-]*\.[A-Za-z]{3,4}")
 # The bytes of 元 in GBK are valid UTF-8 too, so a file with no other Chinese text reads as UTF-8.
 _MISREAD_YUAN: Final = "元".encode("gbk").decode()
@@ -72,6 +67,8 @@ def currencies_in(cell: str) -> frozenset[str]:
         cell = cell.encode().decode("gbk", "replace")
     units = label_units(cell)
     if units.currencies and units.is_only_units and not units.scales:
+        if NOT_WHOLE in units.currencies:
+            return frozenset(NOT_WHOLE)
         return frozenset.intersection(*map(frozenset, units.currencies))
     is_sign = len(cell) == 1 and unicodedata.category(cell) == "Sc"
     return frozenset({cell} if is_sign else ())

@@ -1,7 +1,7 @@
 """Decides what each column of a payout file is, by its heading and all of its cells.
 
 An exact heading, such as `payee`, decides alone. A heading such as `to` or `from` is a guess, which
-the cells must support. `payout_units` finds the columns that name a unit.
+the cells must support. `units` finds the columns that name a unit.
 """
 
 import re
@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick_cli.commands.payout.cells import Payer
+from tallystick_cli.commands.payout.cells import NUMBER, Payer
 from tallystick_cli.commands.payout.keys import is_date_or_number
 from tallystick_ledger.errors import SavedTextError
 
@@ -22,10 +22,11 @@ _HEADINGS: Final = {
     "payee": "(payee|recipient|credit)(account)?|to(account)?|收款(人|方|账户)",
     "amount": "amount|金额",
     "currency": "(payment|amount)?currency(code)?|ccy|curr?|währung|币种|货币",
-    "unit": "unit|单位",
+    "unit": "(amount|金额)?(units?|单位)|scale|factor|multiplier|denomination|asset|coin|token",
     "payer": "(payer|debit)(account)?|from(account)?|付款(人|方|账户)",
 }
 _GUESSED_PAYERS: Final = frozenset({"from", "debit"})
+_QUANTITY_HEADING: Final = re.compile("quantity|qty|usage|^count$|tokens|hours|menge|数量|用量")
 _TEXT_HEADING: Final = re.compile("note|memo|comment|descr|remark|message|purpose|name|备注|说明")
 
 
@@ -49,6 +50,11 @@ class Column:
     @property
     def is_free_text(self) -> bool:
         return bool(_TEXT_HEADING.search(self.word))
+
+    @property
+    def is_quantity(self) -> bool:
+        has_numbers = bool(self.values) and all(map(NUMBER.fullmatch, self.values))
+        return has_numbers and bool(_QUANTITY_HEADING.search(self.word))
 
     @property
     def values(self) -> set[str]:

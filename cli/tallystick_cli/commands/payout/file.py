@@ -15,12 +15,13 @@ from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.csv_tables import CsvTable, read_csv
+from tallystick.texts.free_text import split_remarks
 from tallystick.texts.text_files import read_text
-from tallystick_cli.commands.payout.cells import Payer, quote
+from tallystick_cli.commands.payout.cells import NUMBER, Payer, quote
 from tallystick_cli.commands.payout.columns import REQUIRED, find_columns, role_of
 from tallystick_cli.commands.payout.keys import comment_mark, key_problem
 from tallystick_cli.commands.payout.text import TextCheck
-from tallystick_cli.commands.payout.units import UnitCheck, check_titles, other_unit_error
+from tallystick_cli.commands.payout.units import UnitCheck, other_unit_error
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId
 
@@ -107,15 +108,17 @@ class _RowReader:
     """
 
     def __init__(self, text: str, table: CsvTable, payer: Payer) -> None:
-        self.rows = [*table.rows]
-        header_line = table.header_line
-        self._payer = payer
+        self._payer, header_line = payer, table.header_line
+        symbols = {payer.unit.symbol, *payer.book.units}
+        self.rows, remarks = split_remarks(table, self._has_payment, symbols)
         self._exponents = {**payer.book.exponents, payer.unit.symbol: payer.unit.exponent}
         self._columns = find_columns(table.header, [x for _, x in self.rows], payer, header_line)
         self._units = UnitCheck(self._columns, payer, header_line)
         self._text = TextCheck(text, table, self._columns, payer)
         self._text.check_header()
-        check_titles(table.titles, payer)
+        self._units.check_remarks(
+            remarks, (x for x in range(len(self.rows)) if not self._is_total(x))
+        )
         amounts = self._columns.amount.cells
         self._point_may_group = any(map(_DECIMAL_COMMA.fullmatch, amounts)) or (
             table.delimiter != "," and not any(map(_DECIMAL_POINT.fullmatch, amounts))
@@ -144,6 +147,9 @@ class _RowReader:
         self._note_ignored_columns()
         return self._file
 
+    def _has_payment(self, cells: Sequence[str]) -> bool:
+        return any(NUMBER.fullmatch(each) or self._payer.may_be_account(each) for each in cells)
+
     def _doubt_marked_cells(self, cells: dict[int, str]) -> None:
         """Doubts the rows that look commented out. A mark that all cells share is no comment."""
         marks = {line: comment_mark(cell) for line, cell in cells.items() if cell}
@@ -153,8 +159,9 @@ class _RowReader:
             is_unclear = len(marks) < len(cells) and not _NUMBERED.fullmatch(cells[line])
             if mark != shared or (mark and is_unclear):
                 self._file.doubts[line] = (
-                    f"{quote(cells[line])} starts with a comment mark, but a payout file has no "
-                    "comments. Delete the row, or remove the mark: a paid row is not paid again."
+                    f"{quote(cells[line])} starts with a comment mark, but a payment cannot be "
+                    "commented out. Delete the row, or remove the mark: a paid row is not paid "
+                    "again."
                 )
 
     def _note_ignored_columns(self) -> None:
@@ -165,11 +172,6 @@ class _RowReader:
         ]
         if names:
             self._file.notices.append(f"Ignored columns: {', '.join(names)}.")
-        self._file.notices += (
-            f"The column {quote(column.heading)} seems to name currencies, and is ignored. "
-            f"All amounts are paid in {self._payer.unit.symbol}."
-            for column in self._units.unrelated
-        )
 
     def _is_total(self, row: int) -> bool:
         key, payee = self._columns.key.cells[row], self._columns.payee.cells[row]

@@ -10,7 +10,6 @@ from tallystick.texts.csv_tables import CsvTable
 from tallystick_cli.commands.payout.cells import NUMBER, Payer, quote
 from tallystick_cli.commands.payout.columns import Column, Columns, cell_at
 from tallystick_cli.commands.payout.keys import comment_mark
-from tallystick_cli.commands.payout.units import is_quantity
 from tallystick_ledger.errors import SavedTextError
 
 # What an unquoted comma leaves of 12,50 or 1,500.00 or 1.500,00, in the amount's cell and the next.
@@ -39,14 +38,16 @@ class TextCheck:
         self._own_numbers = (
             _own_numbers(columns.amount, self._following) if self._following else set()
         )
-        self._has_quantity = bool(self._following and is_quantity(self._following))
+        self._has_quantity = bool(self._following and self._following.is_quantity)
 
     def check_header(self) -> None:
         """Raises `SavedTextError` if a payment is above the header, or inside a heading."""
         table = self._table
         for line, title in enumerate(table.titles, 1):
             cells = next(csv.reader([title], delimiter=table.delimiter), [])
-            if all(self._required_cells(cells)) or self._looks_like_payment(title):
+            key, payee, amount = self._required_cells(cells)
+            is_row = key and amount and self._payer.may_be_account(payee)
+            if is_row or self._looks_like_payment(title):
                 raise SavedTextError(
                     "a row is above the header, as after sorting; move the header to the top", line
                 )

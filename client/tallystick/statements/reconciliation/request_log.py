@@ -198,7 +198,8 @@ def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]
                 raise InvalidRequestLog(path, line, reason)
             cells = dict(zip(table.header, row, strict=True))
             ids = (cell for name, cell in cells.items() if _field_name(name) in _ID)
-            if not _TOTAL.fullmatch(row[0]) or any(ids):
+            is_label = _TOTAL.fullmatch(row[0]) or not re.search("[0-9]", "".join(row))
+            if any(ids) or not is_label:  # a total, or the units below the headings
                 yield line, cells
     except SavedTextError as error:
         raise InvalidRequestLog(path, error.line, error.reason) from error

@@ -48,6 +48,19 @@ def test_bare_addresses_and_restrictions(day):
         ("name,monthly\nann,5", "needs a header"),
         ("email,montly\na@x,5", "Line 2: .*column montly"),
         ("email,weekly budget\na@x,5", "column weekly budget"),
+        *(
+            (f"email,{heading}\na@x,5", f"Line 2: .*column {heading}")
+            for heading in ("weekly", "yearly", "amount", "credits", "max spend", "cap per team")
+        ),
+        ('[{"email": "a@x", "budget": {"weekly": 5}}]', "Entry 1: .*column budget"),
+        ("email,monthly,currency\na@x,2000,JPY", "Line 2: .*column currency"),
+        ("email,monthly,paid in\na@x,2000,yen", "Line 2: .*column paid in"),
+        ("Budgets in JPY\nemail,monthly\na@x,2000", "Line 1: It declares another unit"),
+        ("Staff\nemail,monthly\na@x,2000", r"Line 1: .*monthly \(USD\)"),
+        ("email,monthly ₺\na@x,5", "column monthly ₺"),
+        ("email,leaves on\na@x,2030-01-31", "Line 2: .*column leaves on"),
+        ("email,state\na@x,suspended", "Line 2: .*column state"),
+        ("email,status\na@x,On leave", "Line 2: Cannot tell from On leave"),
         ("email,Spend\na@x,20元", "column Spend"),
         ("user_email,max_budget\na@x,20", "column max_budget"),
         ("address,type\na@x,Member\nb@x,Member", "needs a header"),
@@ -142,11 +155,25 @@ def test_an_export_gives_its_active_people_and_names_what_is_left_out(system):
     people = {member.identity: member.label for member in staff.members}
     assert people == {"ann@x.org": "Ann Lee", "ben@x.org": "Ben Wu"}
     assert (staff.ignored_columns, staff.disabled) == (ignored, ["cy@x.org"])
-    assert staff.unknown_statuses == []
 
 
-def test_a_status_that_is_not_understood_is_reported():
-    rows = "a@x,On leave,\nb@x,Active,FALSCH\nc@x,Terminated,\nd@x,,N\ne@x,Active,Y"
-    staff = read_members(f"email,status,active\n{rows}", CENTS, "UTC")
-    assert [each.identity for each in staff.members] == ["a@x", "b@x", "e@x"]
-    assert staff.unknown_statuses == ["a@x (On leave)", "b@x (FALSCH)"]
+@pytest.mark.parametrize(
+    ("heading", "off", "on"),
+    [("suspended", "true", "false"), ("Disabled?", "x", ""), ("active", "FALSCH", "Y")],
+)
+def test_a_disabled_person_gets_no_key(heading, off, on):
+    text = f"email,status,{heading}\na@x,Active,{off}\nb@x,Active,{on}\nc@x,Terminated,{on}"
+    staff = read_members(text, CENTS, "UTC")
+    assert ([each.identity for each in staff.members], staff.disabled) == (["b@x"], ["a@x", "c@x"])
+
+
+def test_any_flag_of_googles_json_disables_a_person():
+    text = """{"users": [{"primaryEmail": "a@x", "suspended": false, "archived": true},
+    {"primaryEmail": "b@x", "suspended": true}, {"primaryEmail": "c@x", "id": "1071"}]}"""
+    assert read_members(text, CENTS, "UTC").disabled == ["a@x", "b@x"]
+
+
+def test_a_list_without_amounts_needs_no_unit():
+    text = "Budgets in JPY\nemail,end date,currency\na@x,1970-01-02,JPY\nAsk Ann for changes."
+    (member,) = read_members(text, CENTS, "UTC").members
+    assert (member.identity, member.budget, member.restrictions.expires_at) == ("a@x", {}, 86_400)

@@ -1,13 +1,11 @@
-"""Finds currencies and scales, such as "USD per 1M tokens", in a price table.
+"""Reads currencies and scales, such as "USD per 1M tokens", in the headings and cells of a table.
 
-The scale is the number of tokens that a price is for. Text either *declares* a scale or currency,
-as in the title "Prices in EUR per 1K tokens", or only *mentions* one, as in "1K tokens are about
-750 words". Declarations are applied. A mention is never applied, but `price_table_import` refuses a
-list that would otherwise be read with a default that the mention contradicts.
+The scale is the number of tokens that a price is for. `free_text` has the rule for titles.
 """
 
 import re
 import unicodedata
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -17,7 +15,7 @@ Currency: TypeAlias = tuple[str, ...]
 
 DOLLAR: Final[Currency] = ("USD", "CAD", "AUD", "NZD", "SGD", "HKD", "TWD", "MXN")
 YEN_SIGN: Final[Currency] = ("CNY", "JPY")
-CENTS: Final[Currency] = ("cents",)
+NOT_WHOLE: Final[Currency] = ("a fraction or multiple of a currency",)
 
 _CODES: Final = (
     "USD EUR GBP CNY JPY CHF CAD AUD NZD SGD HKD TWD KRW INR RUB BRL MXN SEK NOK DKK PLN CZK HUF "
@@ -41,12 +39,13 @@ _CURRENCY_WORDS: Final[dict[Currency, str]] = {
     ("RUB",): r"₽|rou?bles?|rubles?|\u0440\u0443\u0431\w*",
     ("CHF",): "francs?|franken",
     ("PLN",): "zł|zloty",
-    ("SEK", "NOK", "DKK"): "kr|kronor|kroner",
+    ("SEK", "NOK", "DKK"): "(?-i:kr)|kronor|kroner",
     ("CNY", "TWD", "HKD"): "(?<![词詞单單多])元",
     DOLLAR: r"\$|dollars?|ドル",
     YEN_SIGN: "¥",
-    CENTS: r"(?:us ?|euro ?)?(?<!per )cents?|¢|pence|美分|[分厘](?= ?[/每])"
-    "|(?:milli|micro|nano) ?(?:dollars?|usd)",
+    NOT_WHOLE: r"(?:us ?|euro ?)?(?<!per )cents?|centimes?|centavos?|céntimos?|¢|pence|pennies|美分"
+    r"|[分厘](?= ?[/每])|(?<!\w)[分角厘](?!\w)|[千万萬]美?元|minor units?|thousands?|millions?"
+    r"|tausend|'000|teur|(?:k|milli ?|micro ?|nano ?)(?:dollars?|usd|eur|[$€])",
 }
 _CURRENCIES: Final = [*_CURRENCY_WORDS.items(), *(((code,), code) for code in _CODES.split())]
 # Word boundaries that also hold next to digits and Chinese characters.
@@ -56,11 +55,6 @@ _CURRENCY: Final = re.compile(
     rf"{_START}(?:in )?(?:{'|'.join(f'({words})' for _, words in _CURRENCIES)}){_END}",
     re.IGNORECASE,
 )
-# "Prices in CRD": a unit that is not listed above.
-_OTHER_UNIT: Final = re.compile(
-    r"(?i:prices?|costs?|rates?|amounts?)(?: are)? in ([A-Z]{3,8}|credits|points)\b"
-    r"|(?i:currency|unit): ?([A-Z]{3,8})\b|(积分)"
-)
 _MULTIPLIERS: Final = {
     100: "hundred|百",
     1_000: r"k|kilo|thousands?|tsd\.?|tausend|mille|тыс\w*\.?|千(?![问問帆])|천",
@@ -68,7 +62,7 @@ _MULTIPLIERS: Final = {
     MILLION: r"m|mm|mn|mln|mio\.?|millions?|millionen|mill[oó]n(?:es)?|млн\.?|百[万萬]|백만",
     10_000_000: "千[万萬]",
     100_000_000: "[亿億]",
-    1_000_000_000: "b|bn|billion|十[亿億]",
+    1_000_000_000: "b(?= ?tok)|bn|billion|十[亿億]",
 }
 _TOKENS: Final = r"tok(?:en)?s?|tkns?|jetons?|токен\w*|令牌|词元|詞元|トークン|토큰"
 _TEXT_UNITS: Final = "char(?:acter)?s?|words?|zeichen|字符|字|文字"
@@ -88,19 +82,16 @@ _QUANTITY: Final = re.compile(
     re.IGNORECASE,
 )
 _FOR: Final = frozenset({"for", "pour"})
-# Phrases about limits and context lengths, which are unrelated to prices.
-_SIZE_BEFORE: Final = re.compile(
-    r"(?:context|window|length|limit|max(?:imum)?|min(?:imum)?|up to|over|above|[<>≤≥]|上下文)\W*$",
-    re.IGNORECASE,
-)
-_SIZE_AFTER: Final = re.compile(r"\W*(?:context|window|ctx|上下文)", re.IGNORECASE)
-_AMOUNT_BEFORE: Final = re.compile(r"(?:[0-9][.,][0-9]+|[$€£¥] ?[0-9]+) ?(?:[A-Z]{3}|[$€元])? ?$")
 _FILLER: Final = re.compile(
     r"\b(?:all|are|is|in|the|a|per|for|of|and|prices?|priced|pricing|costs?|rates?|fees?|units?|"
-    r"currency|notes?|tok(?:en)?s?|preise?|prix|precios?)\b"
-    r"|价格|價格|单价|單價|定价|费用|計費|计费|单位|單位|料金|価格|単価|币种|注",
+    r"currency|notes?|tok(?:en)?s?|preise?|prix|precios?|amounts?|budgets?|"
+    r"alle|beträge|en|montants?|importes?)\b"
+    r"|金额|价格|價格|单价|單價|定价|费用|計費|计费|单位|單位|料金|価格|単価|币种|注",
     re.IGNORECASE,
 )
+_UNIT_WORD: Final = re.compile(r"(?i)\bunits?\b|[单單]位")
+# A scale whose number is in a language that `_MULTIPLIERS` lacks, as in "por mil tokens".
+_UNKNOWN_SCALE: Final = re.compile(rf"(?i)\b(?:per|pro|par|por|pour|za|за) \S+ (?:{_TOKENS})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,26 +99,22 @@ class Units:
     """The scales (such as per 1M tokens) and currencies found in a text, and the remaining text,
     `rest`.
 
-    A scale is the number of tokens per price, or 0 for a unit other than tokens. Mentioned units,
-    unlike declared ones, may not apply to the prices.
+    A scale is the number of tokens per price, or 0 for a unit other than tokens.
     """
 
     scales: frozenset[int] = frozenset()
     currencies: frozenset[Currency] = frozenset()
-    mentioned_scales: frozenset[int] = frozenset()
-    mentioned_currencies: frozenset[Currency] = frozenset()
     rest: str = ""
 
     @property
     def is_only_units(self) -> bool:
         """Whether the text contains nothing but currencies, scales and filler words."""
-        return not re.search(r"[^\W_]", without_filler(self.rest))
+        rest = without_filler(self.rest)
+        return not any(x.isalnum() or x == "%" or unicodedata.category(x) == "Sc" for x in rest)
 
-    def as_mentions(self) -> "Units":
-        return Units(
-            mentioned_scales=self.scales | self.mentioned_scales,
-            mentioned_currencies=self.currencies | self.mentioned_currencies,
-        )
+    def allows(self, symbol: str) -> bool:
+        """Whether every currency in the text can be `symbol`, as `$` can be USD."""
+        return all(symbol in each for each in self.currencies)
 
 
 def without_filler(text: str) -> str:
@@ -144,7 +131,7 @@ def label_units(text: str) -> Units:
 
     def take(match: re.Match[str]) -> str:
         scale = _parse_scale(match)
-        if scale is None or match[0].strip().lower() in {"thousands", "millions"}:
+        if scale is None:
             return match[0]
         scales.add(scale)
         # "per 1K input tokens" also names the column.
@@ -167,48 +154,28 @@ def price_units(text: str) -> Units:
     return Units(scales, currencies, rest=rest.strip())
 
 
-def title_units(text: str) -> Units:
-    """Extracts the currencies and scales from a title or comment, separating those that apply to
-    the table from passing mentions.
+def declared_units(text: str, symbols: Collection[str] = ()) -> Units | None:
+    """Returns the units that a text declares, or None unless it consists of nothing else.
+
+    `symbols` are units besides the well-known currencies, such as the ledger's own.
     """
-    text = re.sub(r"(?:https?://|www\.)\S+", "", text)
-    label = label_units(text)
-    if label.is_only_units:
-        return label
-    text = _normalize(text)
-    declared, mentioned = set[int](), set[int]()
-    for match in _QUANTITY.finditer(text):
-        scale, before = _parse_scale(match), text[: match.start()]
-        if scale is None or _SIZE_AFTER.match(text, match.end()):
-            continue
-        if match["per"] or match["suffix"]:
-            if not match["other"]:
-                (declared if _is_declaration(match, scale) else mentioned).add(scale)
-        elif scale and not _SIZE_BEFORE.search(before):
-            mentioned.add(scale)
-    currencies, others = set[Currency](), set[Currency]()
-    for match in _CURRENCY.finditer(text):
-        if not _is_part_of_amount(match):
-            follows_number = re.search(r"(?<![0-9./-])[0-9]{1,3} ?$", text[: match.start()])
-            (others if follows_number else currencies).add(_parse_currency(match))
-    others |= {(match[match.lastindex or 0].upper(),) for match in _OTHER_UNIT.finditer(text)}
-    others |= {(each,) for each in _CURRENCY.sub("", text) if unicodedata.category(each) == "Sc"}
-    return Units(
-        frozenset(declared),
-        frozenset(currencies),
-        frozenset(mentioned),
-        frozenset(() if currencies else others),
-        text,
-    )
+    units = label_units(text)
+    own = {word for word in re.findall(r"\w+", units.rest) if word in symbols}
+    rest = re.sub(r"\w+", lambda word: "" if word[0] in own else word[0], units.rest)
+    units = Units(units.scales, units.currencies | {(each,) for each in own}, rest)
+    if not units.is_only_units or not (units.scales or units.currencies):
+        return None
+    # A bare "1M" or "1K tokens" may be a size.
+    sizes = (x for x in _QUANTITY.finditer(_normalize(text)) if not (x["per"] or x["suffix"]))
+    is_size = any(_parse_scale(each) is not None for each in sizes)
+    return None if is_size and not _UNIT_WORD.search(text) else units
 
 
-def note_units(text: str) -> Units:
-    """Extracts the currencies and scales from a note. They apply to the prices only if the note
-    contains nothing else.
-    """
-    units = title_units(text)
-    is_explicit = re.search(r"(?i)per|tok|[/每]", text) or not units.scales  # "1M" may be a size
-    return units if units.is_only_units and is_explicit else units.as_mentions()
+def mentions_other_units(text: str, symbol: str) -> bool:
+    """Whether a text names a currency other than `symbol`, or a scale other than a million."""
+    units = label_units(re.sub(r"(?:https?://|www\.)\S+", "", text))
+    has_other_scale = units.scales - {MILLION} or _UNKNOWN_SCALE.search(units.rest)
+    return bool(has_other_scale) or not units.allows(symbol)
 
 
 def _normalize(text: str) -> str:
@@ -228,8 +195,8 @@ def _parse_scale(match: re.Match[str]) -> int | None:
         per = (match["per"] or "").strip(" -").lower()
         is_phrase = (per in _FOR and not match["article"]) or (per == "/" and match["meter"])
         return 1 if is_rate and match["tokens"] and not is_phrase else None
-    if not digits and not is_rate and not match["tokens"] and len(word) == 1:
-        return None
+    if not digits and not is_rate and not match["tokens"]:
+        return None  # "thousand USD" is no number of tokens
     count = 1
     if digits and (power := re.fullmatch(r"(?i)(?:10\^|1e)([0-9])", digits)):
         count = 10 ** int(power[1])
@@ -242,33 +209,9 @@ def _parse_scale(match: re.Match[str]) -> int | None:
     return count if is_common or (is_rate and (is_round or match["tokens"])) else None
 
 
-def _is_declaration(match: re.Match[str], scale: int) -> bool:
-    """Returns whether a "per N" phrase in a sentence states how many tokens the table's prices are
-    for.
-    """
-    before, after = match.string[: match.start()], match.string[match.end() :]
-    if not scale or _AMOUNT_BEFORE.search(before):  # "fine-tuning costs $0.008 per 1K tokens"
-        return False
-    if not match["tokens"] and re.match(r" ?(?!in\b|[A-Z]{3}\b)[^\W\d]", after):  # "per 1K users"
-        return False
-    per = (match["per"] or "").strip(" -").lower()
-    if per == "/" and before[-1:].isdigit():  # "1/1000"
-        return False
-    return per not in _FOR or scale in {1, 1_000, MILLION}  # "for 100K tokens or fewer"
-
-
 def _parse_currency(match: re.Match[str]) -> Currency:
     return _CURRENCIES[(match.lastindex or 1) - 1][0]
 
 
 def _extract_currencies(text: str) -> tuple[frozenset[Currency], str]:
     return frozenset(map(_parse_currency, _CURRENCY.finditer(text))), _CURRENCY.sub(" ", text)
-
-
-def _is_part_of_amount(match: re.Match[str]) -> bool:
-    """Returns whether a currency sign belongs to an amount, as in "$5"."""
-    before, after = match.string[: match.start()], match.string[match.end() :]
-    if not match[0][-1].isalpha() and after[:1].isdigit():
-        return True
-    amount = re.search(r"(?<![\w./-])[0-9]{1,3}([.,][0-9]{2})? ?$", before)
-    return bool(amount and (amount[1] or re.match(r" per \S+ (?!tok)", after)))
