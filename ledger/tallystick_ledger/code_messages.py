@@ -234,8 +234,8 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     "KEY_STATE": (
         "The key was already revoked or rotated, or the channel's key has expired.",
         (
-            "To revoke, no action is needed. To rotate, use the newest key. For a channel, use a "
-            "valid key."
+            "To revoke, no action is needed. To rotate or extend, use the newest key. For a "
+            "channel, use a valid key."
         ),
     ),
     "GRANT_ACCOUNT": (
@@ -361,7 +361,7 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "LIMIT_WIDENED": (
         "A SPEND key can only tighten a spending limit.",
-        "Keep the same time zone and do not raise the amount, or sign with an OWNER key.",
+        "Sign with an OWNER key to raise the amount, change the time zone or add a unit.",
     ),
     "DELEGATION_INVALID": (
         "The delegation would create a cycle, or give a key more than four ancestors.",
@@ -556,5 +556,17 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     "CEILING_STATE": (
         "The unit already has this ceiling, or its ceiling has changed since the proposal.",
         "Check the unit's present ceiling, and propose again if necessary.",
+    ),
+    "HOLD_TAKEN": (
+        "The hold was already taken for a call, or has been charged.",
+        "Do not serve this request. Ask the payer for a new hold.",
+    ),
+    "USAGE_TOO_EARLY": (
+        "The time of use is later than the ledger's clock.",
+        "Check the sender's clock, and send the same event again once that time has passed.",
+    ),
+    "USAGE_TOO_OLD": (
+        "The time of use is too long ago: by default, more than seven days.",
+        "The ledger can no longer charge this event. Check the history for an earlier charge.",
     ),
 }

@@ -176,6 +176,9 @@ class Code(IntEnum):
     CONSENT_NOT_FOUND = 198
     SIGNATURE_NOT_FOUND = 199
     CEILING_STATE = 200
+    HOLD_TAKEN = 201
+    USAGE_TOO_EARLY = 202
+    USAGE_TOO_OLD = 203
 
     @property
     def is_refusal(self) -> bool:

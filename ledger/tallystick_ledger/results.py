@@ -54,6 +54,7 @@ class Cause(IntEnum):
     PAY_CLAIM = 18
     EXCHANGE = 19
     REPRICE = 20
+    INCREASE = 21
 
 
 _OF_CHANNELS: Final = (Cause.VOUCHER, Cause.CHANNEL_CLOSE)
@@ -65,7 +66,8 @@ class LimitDetail:
 
     Attributes:
         target: The type of subject that is limited.
-        window: The period over which spending is counted.
+        window: The period over which spending is counted. None if the key has limits only in other
+            units, and so cannot spend in this one.
         above: For a KEY limit, how many levels above the signing key it is set; 0 for that key.
         resets_in_s: Seconds from the record's timestamp until the limit resets, rounded up; 0 if it
             never resets.
@@ -74,19 +76,20 @@ class LimitDetail:
     """
 
     target: LimitTarget
-    window: LimitWindow
+    window: LimitWindow | None
     above: int
     resets_in_s: int
     by_holds: bool = False
 
     def encode(self) -> int:
-        where = self.target | self.window << 3 | self.above << 6 | self.by_holds << 9
+        where = self.target | (self.window or 0) << 3 | self.above << 6 | self.by_holds << 9
         return where | self.resets_in_s << 10
 
     @classmethod
     def decode(cls, detail: int) -> Self:
         try:
-            target, window = LimitTarget(detail & 7), LimitWindow(detail >> 3 & 7)
+            target, number = LimitTarget(detail & 7), detail >> 3 & 7
+            window = None if (target, number) == (LimitTarget.KEY, 0) else LimitWindow(number)
         except ValueError as error:
             raise RowError(f"invalid LIMIT_EXCEEDED detail: {detail:#x}") from error
         return cls(target, window, detail >> 6 & 7, detail >> 10, bool(detail >> 9 & 1))
@@ -136,7 +139,8 @@ class Effect:
 
     Attributes:
         cause: Determines the posting. PIN makes amounts pending for a RESERVE that grants partly
-            fund. CAPTURE, VOUCHER and NETTED move pending amounts to posted; a CAPTURE with a debt
+            fund, and INCREASE for such an EXTEND.
+            CAPTURE, VOUCHER and NETTED move pending amounts to posted; a CAPTURE with a debt
             limit also takes available funds. METER, NETTING, PAY_CLAIM and EXCHANGE post amounts.
             REFUND, DISPUTE and REPRICE return posted amounts. GRANT, GRANT_RETURN and CLAW_BACK
             move money between a sponsor's pool and a grant. POSITION makes amounts pending. CLAIM

@@ -18,8 +18,9 @@ FIRST: Final = 1
 THIRD: Final = 3
 # From this version on, the state before a block decides whether the block may upgrade to it.
 FOURTH: Final = 4
+FIFTH: Final = 5
 # The newest version that this release supports.
-NEWEST: Final = 4
+NEWEST: Final = 5
 # The version that new ledgers start with. Release 0.7.0 cannot read a newer genesis.
 DEFAULT: Final = 3
 
@@ -53,6 +54,12 @@ class Rules:
         holds_cross: A hold can have a cross-ledger destination, and a RELEASE a reason.
         issuers_are_bounded: Operators can set a unit's ceiling, and replace an issuer that agreed.
         signatures_are_revocable: WITHDRAW and revoking an OPERATE key take signatures back.
+        grants_pay_ratio: A hold's grants pay their ratio of its charge, even if extended or late.
+        expired_holds_close: A late CAPTURE or a RELEASE closes an expired hold.
+        holds_are_taken: A payee can TAKE a hold, once.
+        keys_are_renewed: KEY can postpone a key's expiry.
+        limits_confine_keys: A key with limits spends only in their units.
+        meters_are_dated: A METER can be priced at its time of use.
     """
 
     version: int
@@ -79,9 +86,16 @@ class Rules:
     holds_cross: bool
     issuers_are_bounded: bool
     signatures_are_revocable: bool
+    grants_pay_ratio: bool
+    expired_holds_close: bool
+    holds_are_taken: bool
+    keys_are_renewed: bool
+    limits_confine_keys: bool
+    meters_are_dated: bool
 
     @classmethod
     def of(cls, version: int) -> Self:
         """Returns the feature flags of the given rules version."""
         second, third, fourth = version >= 2, version >= THIRD, version >= FOURTH
-        return cls(version, *(second,) * 9, *(third,) * 12, *(fourth,) * 2)
+        fifth = version >= FIFTH
+        return cls(version, *(second,) * 9, *(third,) * 12, *(fourth,) * 2, *(fifth,) * 6)

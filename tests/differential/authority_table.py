@@ -96,6 +96,12 @@ def _operator(w: Parties) -> bytes:
     return raw.principal(principal, key, PrincipalType.OPERATOR)
 
 
+def _renewal(world, owner, scope) -> bytes:
+    until_ns = world.book.now_ns + 10**15
+    key = world.book.add_key(owner, scope, until_ns)
+    return raw.key(raw.RENEW, key, owner.principal, until_ns=until_ns + 1)
+
+
 def _recover(w: Parties) -> bytes:
     """Uses a fresh key, because the veto that clears the way for the next recovery revokes it."""
     w.end_recovery()
@@ -197,6 +203,20 @@ ROWS: Final = (
         lambda w: raw.key(raw.ROTATE, w.successor_of(w.signer.use_new_key()), w.signer.principal),
         scopes(OWNER, SPEND, METER, PRICE, Scope.CHANNEL),
         EVERYBODY,
+    ),
+    Row(
+        "KEY RENEW",
+        Kind.KEY,
+        lambda w: _renewal(w, w.payer, raw.SPEND),
+        scopes(OWNER, OPERATE),
+        only(PAYER, Code.PRINCIPAL_MISMATCH),
+    ),
+    Row(
+        "KEY RENEW of an AUDIT key",
+        Kind.KEY,
+        lambda w: _renewal(w, w.book.operator, raw.AUDIT),
+        scopes(OWNER, OPERATE),
+        only(OPERATOR, Code.PRINCIPAL_MISMATCH),
     ),
     Row(
         "RECOVER",
@@ -302,6 +322,13 @@ ROWS: Final = (
         "RELEASE",
         Kind.RELEASE,
         lambda w: raw.release(w.hold()),
+        scopes(OWNER, METER),
+        sides(Code.NOT_PAYEE, Code.OK, Code.HOLD_NOT_FOUND),
+    ),
+    Row(
+        "TAKE",
+        Kind.TAKE,
+        lambda w: raw.take(w.hold()),
         scopes(OWNER, METER),
         sides(Code.NOT_PAYEE, Code.OK, Code.HOLD_NOT_FOUND),
     ),

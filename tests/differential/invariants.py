@@ -104,7 +104,10 @@ class Invariants:
                 _require(row.hold not in self._ends, f"{row.hold.hex()} is open again")
             else:
                 end = ends[row.hold] = (row.status, row.ended_at_ns, row.captured)
-                _require(self._ends.get(row.hold, end) == end, f"{row.hold.hex()} ended twice")
+                allowed = [end]
+                if state.rules.expired_holds_close:
+                    allowed.append((HoldStatus.EXPIRED, *end[1:]))
+                _require(self._ends.get(row.hold, end) in allowed, f"{row.hold.hex()} ended twice")
         self._ends = ends
 
     def _check_channels(self, state: State) -> None:
@@ -203,11 +206,16 @@ class Invariants:
             provider = state.accounts[hold.payee_account].owner
             terms = state.terms.get(hold.hold)
             _require(sum(share.maximum for share in shared.shares) <= shared.whole, "shares")
+            own = hold.captured - sum(share.paid for share in shared.shares)
+            reserved = hold.maximum - sum(share.maximum for share in shared.shares)
+            _require(0 <= own <= reserved, f"the payer has paid {own} of its {reserved}")
             for share in shared.shares:
                 _require(0 <= share.paid <= share.maximum, f"{share.grant.hex()} paid {share.paid}")
                 grant = state.grants.get(share.grant)
                 if grant is None:
                     continue
+                most = min(hold.maximum * grant.ratio // 10**6, grant.cap or hold.maximum)
+                _require(share.maximum <= most, f"{share.grant.hex()} exceeds its ratio or its cap")
                 earmarks = (
                     (grant.providers, {provider}),
                     (grant.models, {terms.model} if terms else set()),

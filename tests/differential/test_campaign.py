@@ -65,6 +65,7 @@ LATER = {
     *(Code.NODE_NOT_FOUND, Code.NODE_EXISTS, Code.NODE_STATE, Code.NODE_UNPROVED),
     *(Code.ISSUER_STATE, Code.NOT_REPLACEABLE, Code.CONSENT_NOT_FOUND),
     *(Code.SIGNATURE_NOT_FOUND, Code.CEILING_STATE),
+    *(Code.HOLD_TAKEN, Code.USAGE_TOO_EARLY, Code.USAGE_TOO_OLD),
 }
 
 
@@ -75,15 +76,15 @@ def test_engines_agree_on_200_random_blocks() -> None:
     assert tally.blocks == 200
     assert tally.records >= MIN_RECORDS_PER_BLOCK * tally.blocks
     assert tally.restarts > 0
-    assert set(tally.causes) == set(Cause)
+    assert set(tally.causes) == set(Cause) - {Cause.INCREASE}  # since version 5
 
 
 def test_engines_agree_on_random_blocks_under_newest_rules() -> None:
     """Covers a ledger created with the newest rules and one upgraded to them."""
     tally = Tally()
     run_seed(SHORT_LEDGERS.stop, 40, tally, rules_version=NEWEST)
-    run_seed(CHANGING[0], 40, tally)
-    assert tally.blocks == 80
+    run_seed(CHANGING[0], 50, tally)
+    assert tally.blocks == 90
     assert tally.pairs[UPGRADE, Code.OK] == NEWEST - 1
 
 
@@ -98,6 +99,8 @@ def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
     for kind in (KEY, PRINCIPAL, SUSPEND_KIND, CEILING, SUCCESSION, ISSUER):
         assert tally.pairs[kind, Code.OK] >= MIN_OF_A_CODE
     assert tally.pairs[WITHDRAW, Code.OK]
+    fifth = (Code.HOLD_TAKEN, Code.USAGE_TOO_EARLY, Code.USAGE_TOO_OLD)
+    assert min(tally.causes[Cause.INCREASE], *(tally.codes[code] for code in fifth)) >= 10
     assert tally.pairs[raw.CREDIT_LIMIT, Code.CAP_EXCEEDED] >= MIN_OF_A_CODE
 
 

@@ -487,6 +487,9 @@ WITHOUT_CASE: Final = {
     # rules/test_issuers.py and rules/test_withdrawals.py
     *((kind, code) for kind in ("CEILING", "SUCCESSION", "ISSUER", "WITHDRAW") for code in Code),
     ("CREDIT_LIMIT", Code.CAP_EXCEEDED),
+    # rules/test_take.py and rules/test_dated_usage.py
+    *(("TAKE", code) for code in Code),
+    *(("METER", code) for code in (Code.USAGE_TOO_EARLY, Code.USAGE_TOO_OLD)),
     # rules/test_membership.py
     *((kind, code) for kind in ("NODE", "MEMBERS", "QUORUM", "AUTHORITY") for code in Code),
     ("UPGRADE", Code.CONT_NOT_ALLOWED),

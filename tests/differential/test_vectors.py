@@ -27,7 +27,12 @@ from tallystick_ledger.encoding import validation
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
-SIGNED_FILES: Final = ("execution.json", "execution_third.json", "execution_fourth.json")
+SIGNED_FILES: Final = (
+    "execution.json",
+    "execution_third.json",
+    "execution_fourth.json",
+    "execution_fifth.json",
+)
 FILES: Final = (*SIGNED_FILES, "execution_random.json")
 # The number of leading blocks that each release shipped, with the log root and state digest after
 # them. These never change: the files are regenerated, but existing ledgers are not.
@@ -166,6 +171,7 @@ def test_vectors_cover_every_result_code_and_record_kind() -> None:
         SUCCESSION,
         ISSUER,
         WITHDRAW,
+        raw.TAKE,
         raw.PRINCIPAL,
         raw.KEY,
         raw.NAME,

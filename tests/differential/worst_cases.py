@@ -40,7 +40,7 @@ ALIKE: Final = frozenset(
         *(Kind.CHANNEL_CLOSE, Kind.CARD, Kind.PRICE, Kind.GRANT, Kind.CLAW_BACK, Kind.RELATION),
         *(Kind.LIMIT, Kind.ZONE, Kind.REFUND, Kind.DISPUTE_ANSWER, Kind.REPRICE, Kind.TICK),
         *(Kind.REFERENCE_WINDOW, Kind.QUORUM, Kind.AUTHORITY),
-        *(Kind.SUSPEND, Kind.CEILING, Kind.SUCCESSION, Kind.WITHDRAW),
+        *(Kind.SUSPEND, Kind.CEILING, Kind.SUCCESSION, Kind.WITHDRAW, Kind.TAKE),
         *(Kind.UPGRADE, Kind.MEMBERS),  # at most one per block
         Kind.CONT,  # belongs to the record before it
     }

@@ -3,7 +3,7 @@
 `execution.json` is a scripted scenario with a note on each block. `execution_random.json` has
 random hostile blocks from the differential campaign, to cover unforeseen cases.
 `execution_third.json` is a second scenario for the rest of rules version 3, and
-`execution_fourth.json` covers version 4.
+`execution_fourth.json` and `execution_fifth.json` cover versions 4 and 5.
 """
 
 import json
@@ -13,7 +13,7 @@ from typing import Final
 
 from tests.differential.generators.blocks import random_block
 from tests.differential.population import Population, first_block, random_genesis
-from tests.vectors import execution_fourth, execution_story, execution_third
+from tests.vectors import execution_fifth, execution_fourth, execution_story, execution_third
 from tests.vectors.fixed import Json
 
 from tallystick_ledger.spec import State, apply_block
@@ -54,6 +54,7 @@ def render() -> dict[str, str]:
         "execution_random.json": random_blocks(),
         "execution_third.json": execution_third.render(),
         "execution_fourth.json": execution_fourth.render(),
+        "execution_fifth.json": execution_fifth.render(),
     }
     return {name: json.dumps(content, indent=1) + "\n" for name, content in files.items()}
 

@@ -159,7 +159,7 @@ class Story:
     ) -> bytes:
         """Builds a KEY record with the proof that its operation needs."""
         proof = prove_possession(new, self.ledger_id, PrincipalId(principal))
-        possession = bytes(64) if operation == raw.REVOKE else proof
+        possession = bytes(64) if operation in (raw.REVOKE, raw.RENEW) else proof
         return raw.key(
             operation,
             new.public_key,

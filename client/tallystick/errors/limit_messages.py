@@ -24,6 +24,9 @@ def limit_exceeded_message(limit: "LimitDetail", resets_at_ns: int | None) -> st
 
     `resets_at_ns` is None for a limit that never resets.
     """
+    if limit.window is None:
+        whose = "A parent key" if limit.above else "This key"
+        return f"{whose} has spending limits only in other units, so it cannot spend in this one."
     window = _WINDOWS[limit.window.name]
     whose = _LIMITED["KEYS" if limit.above else limit.target.name].format(window=window)
     said = f"{whose} would be exceeded."

@@ -172,7 +172,8 @@ class AccountRefused(
 
 
 class HoldRefused(
-    RecordRefused, codes="HOLD_ENDED CAPTURE_LOWERED CAPTURE_EXCEEDS_HOLD EXPIRY_INVALID HOLD_MODE"
+    RecordRefused,
+    codes="HOLD_ENDED HOLD_TAKEN CAPTURE_LOWERED CAPTURE_EXCEEDS_HOLD EXPIRY_INVALID HOLD_MODE",
 ):
     """The hold's state, maximum or expiry does not allow this operation."""
 
@@ -358,7 +359,9 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
         self.resets_at_ns = TimestampNs(resets_at_ns) if limit.resets_in_s else None
         said = limit_exceeded_message(limit, self.resets_at_ns)
         self.say(said, is_alone=receipt.record_count == 1)
-        if self.resets_at_ns is None:
+        if limit.window is None:
+            self.advice = "Give that key a limit in this unit too, with an OWNER key."
+        elif self.resets_at_ns is None:
             first = "Close open holds, use" if limit.window.name == "HELD" else "Use"
             self.advice = f"{first} a smaller amount, or raise the limit with an OWNER key."
 

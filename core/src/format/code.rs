@@ -176,6 +176,9 @@ codes! {
     ConsentNotFound = 198, "CONSENT_NOT_FOUND";
     SignatureNotFound = 199, "SIGNATURE_NOT_FOUND";
     CeilingState = 200, "CEILING_STATE";
+    HoldTaken = 201, "HOLD_TAKEN";
+    UsageTooEarly = 202, "USAGE_TOO_EARLY";
+    UsageTooOld = 203, "USAGE_TOO_OLD";
 }
 
 impl Code {

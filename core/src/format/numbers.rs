@@ -4,7 +4,7 @@
 pub mod kind {
     /// Registers a principal with its first key.
     pub const PRINCIPAL: u16 = 0x0101;
-    /// Adds, revokes or rotates a key of a principal.
+    /// Adds, revokes, rotates or renews a key of a principal.
     pub const KEY: u16 = 0x0102;
     /// Registers a name, such as a model's or a region's.
     pub const NAME: u16 = 0x0103;
@@ -44,6 +44,8 @@ pub mod kind {
     pub const MANDATE_END: u16 = 0x0407;
     /// Pays all or part of a claim, or waives the remainder.
     pub const PAY_CLAIM: u16 = 0x0408;
+    /// Marks an uncharged hold as taken for one call, so that it pays for no other.
+    pub const TAKE: u16 = 0x0409;
     /// Opens a payment channel by reserving a deposit for a payee.
     pub const CHANNEL: u16 = 0x0501;
     /// Adds funds to an open channel's deposit.
@@ -152,7 +154,7 @@ pub mod table {
     pub const MANDATE: u16 = 17;
     /// A grant with its restrictions.
     pub const GRANT: u16 = 18;
-    /// The grants that fund part of a hold, as determined by its RESERVE.
+    /// The grants that fund part of a hold, as chosen by its RESERVE.
     pub const SHARES: u16 = 19;
     /// A spending limit with its usage in the current window.
     pub const LIMIT: u16 = 20;
@@ -218,7 +220,8 @@ pub mod flag {
     pub const SAME_AS: u16 = 8;
     pub const DEFERRED: u16 = 16;
     pub const MANDATED: u16 = 32;
-    pub const ALL: u16 = 63;
+    pub const DATED: u16 = 64;
+    pub const ALL: u16 = 127;
 }
 
 /// The type and status flags of an account.
@@ -525,6 +528,7 @@ pub enum KeyOperation {
     Add = 1,
     Revoke = 2,
     Rotate = 3,
+    Renew = 4,
 }
 
 impl KeyOperation {
@@ -535,6 +539,7 @@ impl KeyOperation {
             1 => Some(Self::Add),
             2 => Some(Self::Revoke),
             3 => Some(Self::Rotate),
+            4 => Some(Self::Renew),
             _ => None,
         }
     }
@@ -939,6 +944,7 @@ pub mod signed_by {
     pub const RELEASE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
     pub const RESERVE_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
     pub const RESERVE_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
+    pub const TAKE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
     pub const CEILING: Scopes = Scopes::of(&[Scope::Operate]);
     pub const ISSUER: Scopes = Scopes::of(&[Scope::Operate]);
     pub const SUCCESSION: Scopes = Scopes::of(&[Scope::Owner]);
@@ -997,6 +1003,7 @@ pub mod signed_by {
         Scope::Audit,
         Scope::Channel,
     ]);
+    pub const KEY_RENEW: Scopes = Scopes::of(&[Scope::Owner, Scope::Operate]);
     pub const PRINCIPAL: Scopes = Scopes::of(&[Scope::Operate, Scope::Register]);
     pub const PRINCIPAL_OF_TYPE_OPERATOR: Scopes = Scopes::of(&[Scope::Operate]);
     pub const CLAW_BACK: Scopes = Scopes::of(&[Scope::Owner]);

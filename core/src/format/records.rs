@@ -520,6 +520,31 @@ impl Head for Reserve {
     }
 }
 
+/// Marks an uncharged hold as taken for one call, so that it pays for no other.
+#[derive(Debug, Clone, Copy)]
+pub struct Take {
+    pub hold: Id16,
+}
+
+impl Head for Take {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Metering;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            hold: record.id16(8),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(6, 8)
+            && record.is_zero(24, 80)
+            && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
 /// Sets the most that a unit's issuer may create as money and credit.
 #[derive(Debug, Clone, Copy)]
 pub struct Ceiling {
@@ -811,7 +836,7 @@ pub struct Meter {
 }
 
 impl Head for Meter {
-    const FLAGS: u16 = 1;
+    const FLAGS: u16 = 65;
     const GROUP: Group = Group::Metering;
 
     #[inline]
@@ -1266,7 +1291,7 @@ impl Head for Account {
     }
 }
 
-/// Adds, revokes or rotates a key of a principal.
+/// Adds, revokes, rotates or renews a key of a principal.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
     pub operation: Option<KeyOperation>,

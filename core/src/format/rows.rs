@@ -293,6 +293,7 @@ pub struct KeyRow {
     pub principal: Id16,
     pub scope: Scope,
     pub status: KeyStatus,
+    pub is_confined: bool,
     pub registered_at: u64,
     pub until_ns: u64,
     pub revoked_at: u64,
@@ -309,6 +310,7 @@ impl KeyRow {
         row[32..48].copy_from_slice(&self.principal);
         row[48..50].copy_from_slice(&(self.scope as u16).to_le_bytes());
         row[50..52].copy_from_slice(&(self.status as u16).to_le_bytes());
+        row[52..54].copy_from_slice(&u16::from(self.is_confined).to_le_bytes());
         row[56..64].copy_from_slice(&self.registered_at.to_le_bytes());
         row[64..72].copy_from_slice(&self.until_ns.to_le_bytes());
         row[72..80].copy_from_slice(&self.revoked_at.to_le_bytes());
@@ -320,12 +322,13 @@ impl KeyRow {
     /// # Errors
     /// [`RowError`] if the bytes are not a canonical encoding.
     pub fn decode(row: &[u8]) -> Result<Self, RowError> {
-        check_row(row, Self::BYTES, &[(52, 56)])?;
+        check_row(row, Self::BYTES, &[(54, 56)])?;
         Ok(Self {
             key: array_at(row, 0),
             principal: id16_at(row, 32),
             scope: known(Scope::from_number(u16_at(row, 48)), "scope of a key")?,
             status: known(KeyStatus::from_number(u16_at(row, 50)), "status of a key")?,
+            is_confined: known(flag_of(u16_at(row, 52)), "is_confined of a key")?,
             registered_at: u64_at(row, 56),
             until_ns: u64_at(row, 64),
             revoked_at: u64_at(row, 72),
@@ -479,6 +482,7 @@ pub struct HoldRow {
     pub expires_at_ns: u64,
     pub status: HoldStatus,
     pub mode: ReserveMode,
+    pub is_taken: bool,
     pub ended_at_ns: u64,
     pub created_at_ns: u64,
 }
@@ -498,6 +502,7 @@ impl HoldRow {
         row[80..88].copy_from_slice(&self.expires_at_ns.to_le_bytes());
         row[88..90].copy_from_slice(&(self.status as u16).to_le_bytes());
         row[90..92].copy_from_slice(&(self.mode as u16).to_le_bytes());
+        row[92..94].copy_from_slice(&u16::from(self.is_taken).to_le_bytes());
         row[96..104].copy_from_slice(&self.ended_at_ns.to_le_bytes());
         row[104..112].copy_from_slice(&self.created_at_ns.to_le_bytes());
         row
@@ -508,7 +513,7 @@ impl HoldRow {
     /// # Errors
     /// [`RowError`] if the bytes are not a canonical encoding.
     pub fn decode(row: &[u8]) -> Result<Self, RowError> {
-        check_row(row, Self::BYTES, &[(92, 96)])?;
+        check_row(row, Self::BYTES, &[(94, 96)])?;
         Ok(Self {
             hold: id16_at(row, 0),
             payer_account: id16_at(row, 16),
@@ -518,6 +523,7 @@ impl HoldRow {
             expires_at_ns: u64_at(row, 80),
             status: known(HoldStatus::from_number(u16_at(row, 88)), "status of a hold")?,
             mode: known(ReserveMode::from_number(u16_at(row, 90)), "mode of a hold")?,
+            is_taken: known(flag_of(u16_at(row, 92)), "is_taken of a hold")?,
             ended_at_ns: u64_at(row, 96),
             created_at_ns: u64_at(row, 104),
         })
@@ -1170,7 +1176,7 @@ impl GrantRow {
     }
 }
 
-/// The grants that fund part of a hold, as determined by its RESERVE.
+/// The grants that fund part of a hold, as chosen by its RESERVE.
 #[derive(Debug, Clone)]
 pub struct SharesRow {
     pub hold: Id16,

@@ -57,6 +57,18 @@ pub struct Rules {
     pub issuers_are_bounded: bool,
     /// WITHDRAW and revoking an OPERATE key take signatures back.
     pub signatures_are_revocable: bool,
+    /// A hold's grants pay their ratio of its charge, even if extended or late.
+    pub grants_pay_ratio: bool,
+    /// A late CAPTURE or a RELEASE closes an expired hold.
+    pub expired_holds_close: bool,
+    /// A payee can TAKE a hold, once.
+    pub holds_are_taken: bool,
+    /// KEY can postpone a key's expiry.
+    pub keys_are_renewed: bool,
+    /// A key with limits spends only in their units.
+    pub limits_confine_keys: bool,
+    /// A METER can be priced at its time of use.
+    pub meters_are_dated: bool,
 }
 
 impl Rules {
@@ -64,7 +76,7 @@ impl Rules {
     pub const SECOND: Self = Self::VERSIONS[THIRD as usize - 2];
 
     /// All supported versions, oldest first.
-    const VERSIONS: [Self; 4] = [
+    const VERSIONS: [Self; 5] = [
         Self {
             version: 1,
             operators_agree: false,
@@ -90,6 +102,12 @@ impl Rules {
             holds_cross: false,
             issuers_are_bounded: false,
             signatures_are_revocable: false,
+            grants_pay_ratio: false,
+            expired_holds_close: false,
+            holds_are_taken: false,
+            keys_are_renewed: false,
+            limits_confine_keys: false,
+            meters_are_dated: false,
         },
         Self {
             version: 2,
@@ -116,6 +134,12 @@ impl Rules {
             holds_cross: false,
             issuers_are_bounded: false,
             signatures_are_revocable: false,
+            grants_pay_ratio: false,
+            expired_holds_close: false,
+            holds_are_taken: false,
+            keys_are_renewed: false,
+            limits_confine_keys: false,
+            meters_are_dated: false,
         },
         Self {
             version: 3,
@@ -142,6 +166,12 @@ impl Rules {
             holds_cross: true,
             issuers_are_bounded: false,
             signatures_are_revocable: false,
+            grants_pay_ratio: false,
+            expired_holds_close: false,
+            holds_are_taken: false,
+            keys_are_renewed: false,
+            limits_confine_keys: false,
+            meters_are_dated: false,
         },
         Self {
             version: 4,
@@ -168,6 +198,44 @@ impl Rules {
             holds_cross: true,
             issuers_are_bounded: true,
             signatures_are_revocable: true,
+            grants_pay_ratio: false,
+            expired_holds_close: false,
+            holds_are_taken: false,
+            keys_are_renewed: false,
+            limits_confine_keys: false,
+            meters_are_dated: false,
+        },
+        Self {
+            version: 5,
+            operators_agree: true,
+            keys_end_for_good: true,
+            returns_count: true,
+            claims_count: true,
+            issuers_admit: true,
+            debts_stay_signed: true,
+            disputes_hold_once: true,
+            grantees_return: true,
+            sponsors_share: true,
+            suspension_keeps: true,
+            waivers_count: true,
+            channels_need_keys: true,
+            netting_is_bounded: true,
+            quotes_need_keys: true,
+            keys_are_forgotten: true,
+            caps_come_late: true,
+            limits_tell_holds: true,
+            references_change: true,
+            nodes_change: true,
+            mandates_hold: true,
+            holds_cross: true,
+            issuers_are_bounded: true,
+            signatures_are_revocable: true,
+            grants_pay_ratio: true,
+            expired_holds_close: true,
+            holds_are_taken: true,
+            keys_are_renewed: true,
+            limits_confine_keys: true,
+            meters_are_dated: true,
         },
     ];
 

@@ -368,6 +368,8 @@ fn every_result_code_is_reachable() {
     // Since version 4. Covered by `tests/vectors/execution_fourth.json`.
     given.extend([Code::IssuerState, Code::NotReplaceable, Code::CeilingState]);
     given.extend([Code::ConsentNotFound, Code::SignatureNotFound]);
+    // Since version 5. Covered by `tests/vectors/execution_fifth.json`.
+    given.extend([Code::HoldTaken, Code::UsageTooEarly, Code::UsageTooOld]);
     let results = Code::ALL.iter().filter(|code| !code.is_refusal());
     assert_eq!(given, results.copied().collect());
 }

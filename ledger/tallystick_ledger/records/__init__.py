@@ -24,6 +24,7 @@ from tallystick_ledger.records.holds import (
     Extend,
     Release,
     Reserve,
+    Take,
     needs_crossing,
     refuse_crossing,
     without_conts,
@@ -142,6 +143,8 @@ def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
         raise RecordError(
             Code.UNKNOWN_FLAGS, "this rules version does not support holds under a mandate"
         )
+    if flags & Flags.DATED and not rules.Rules.of(rules_version).meters_are_dated:
+        raise RecordError(Code.UNKNOWN_FLAGS, "this rules version does not support dated usage")
     if needs_crossing(data) and not rules.Rules.of(rules_version).holds_cross:
         refuse_crossing(data)
     record = record_type.decode(data)
@@ -260,6 +263,7 @@ __all__ = [
     "SuccessionOperation",
     "Suspend",
     "SuspendOperation",
+    "Take",
     "Tick",
     "TopUp",
     "Transfer",

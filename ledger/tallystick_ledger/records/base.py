@@ -38,6 +38,7 @@ _BEHIND: Final = {
 }
 _UNIQUE: Final = int(Flags.UNIQUE)
 _MANDATED: Final = int(Flags.MANDATED)
+_DATED: Final = int(Flags.DATED)
 _ZERO_NONCE: Final = bytes(limits.NONCE_BYTES)
 
 _Enum = TypeVar("_Enum", bound=IntEnum)
@@ -208,7 +209,11 @@ class Record:
             raise
         except ValueError as error:
             raise RecordError(Code.BAD_FIELD, str(error)) from None
-        said = {"unique": bool(flags & _UNIQUE), "is_mandated": bool(flags & _MANDATED)}
+        said = {
+            "unique": bool(flags & _UNIQUE),
+            "is_mandated": bool(flags & _MANDATED),
+            "is_dated": bool(flags & _DATED),
+        }
         values = {**said, **fields, **content}
         return cls(**{name: values[name] for name in cls.__match_args__ if name in values})
 

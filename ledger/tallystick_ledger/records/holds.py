@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, NoReturn, Self
 
-from tallystick_ledger import limits
+from tallystick_ledger import limits, rules
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.encoding.binary_layout import BytesLike, id_at, u16_at, u64_at, u128_at
@@ -316,6 +316,25 @@ class Release(Record):
         if isinstance(self.reason, IntEnum):
             object.__setattr__(self, "reason", int(self.reason))
         Record.__post_init__(self)
+
+
+@dataclass(frozen=True, slots=True)
+class Take(Record):
+    """Marks an uncharged hold as taken for one call, so that it pays for no other. Signed by the
+    payee.
+
+    Attributes:
+        hold: The hold's id.
+    """
+
+    KIND = Kind.TAKE
+    SINCE = rules.FIFTH
+    LAYOUT = Head(hold=id_at(8))
+    BOOKED = Booking.NOTHING
+    SAID: ClassVar[Said] = {"": "took hold"}
+    SIGNERS = signed_by(Scope.OWNER, Scope.METER)
+
+    hold: HoldId
 
 
 def needs_crossing(data: BytesLike) -> bool:

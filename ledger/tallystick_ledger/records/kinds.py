@@ -32,6 +32,7 @@ class Kind(IntEnum):
     MANDATE = 0x0406
     MANDATE_END = 0x0407
     PAY_CLAIM = 0x0408
+    TAKE = 0x0409
     CHANNEL = 0x0501
     TOP_UP = 0x0502
     VOUCHER = 0x0503
@@ -80,6 +81,7 @@ class Flags(IntFlag):
     SAME_AS = 8  # PRICE: uses the price of another meter
     DEFERRED = 16  # UNIT: tracks debts that are netted and paid in another unit
     MANDATED = 32  # RESERVE, EXTEND: signed by the payee under the payer's mandate
+    DATED = 64  # METER: priced at the time of use
 
 
 class Group(IntEnum):
@@ -171,6 +173,7 @@ class KeyOperation(IntEnum):
     ADD = 1
     REVOKE = 2
     ROTATE = 3
+    RENEW = 4
 
 
 class AccountOperation(IntEnum):

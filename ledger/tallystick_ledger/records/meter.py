@@ -64,10 +64,11 @@ class Meter(Record):
         mandate: The mandate under which the payee signs; zero if the payer signs.
         by_quote: Whether `card` is the id of a quote.
         quote: The full signed quote, required on its first use.
+        is_dated: Whether the prices are those at `occurred_at_ns`. Since rules version 5.
     """
 
     KIND = Kind.METER
-    FLAGS = Flags.UNIQUE
+    FLAGS = Flags.UNIQUE | Flags.DATED
     LAYOUT = Head(
         source=u8_at(6, CaptureSource),
         by_quote=u8_at(7, bool),
@@ -97,10 +98,16 @@ class Meter(Record):
     mandate: MandateId = MandateId(NO_ID)  # noqa: RUF009 - a constant
     by_quote: bool = False
     quote: SignedQuote | None = None
+    is_dated: bool = False
 
     def _check(self) -> None:
         _TERMS.check(self)
         require_payment(self.amount, self.payer_account, self.payee_account)
+
+    @property
+    def flags(self) -> Flags:
+        """The value of the record's `flags` field when encoded."""
+        return Flags(Flags.UNIQUE * self.unique | Flags.DATED * self.is_dated)
 
     def case(self, _signing_key: PublicKey, /) -> str:
         """Returns the name of the `SIGNERS` entry that applies, which depends on whether a mandate

@@ -97,16 +97,17 @@ class Principal(Record):
 
 @dataclass(frozen=True, slots=True)
 class Key(Record):
-    """Adds, revokes or rotates a key of a principal.
+    """Adds, revokes, rotates or renews a key of a principal.
 
     Attributes:
-        operation: ADD a key, REVOKE one, or ROTATE to replace the signing key with `key`.
-        key: The key to add or revoke, or the replacement key.
+        operation: ADD a key, REVOKE one, ROTATE to replace the signing key with `key`, or, since
+            rules version 5, RENEW to postpone a key's expiry.
+        key: The key to add, revoke or renew, or the replacement key.
         principal: The signer's principal, or an operator's in a proposal.
         scope: ADD only: the new key's scope, which cannot be NODE.
         possession: ADD and ROTATE only: the proof of possession of `key` for `principal`.
         until_ns: ADD: the key's expiry, or 0 for none. ROTATE: the old key's expiry, or 0 to expire
-            it immediately.
+            it immediately. RENEW: the key's new expiry.
     """
 
     KIND = Kind.KEY
@@ -119,7 +120,12 @@ class Key(Record):
         until_ns=u64_at(120),
     )
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"ADD": "added key", "REVOKE": "revoked key", "ROTATE": "replaced key"}
+    SAID: ClassVar[Said] = {
+        "ADD": "added key",
+        "REVOKE": "revoked key",
+        "ROTATE": "replaced key",
+        "RENEW": "extended key",
+    }
     SIGNERS: ClassVar[Signers] = {
         "ADD of other scopes": frozenset({Scope.OWNER}),
         "ADD by an order": frozenset({Scope.OPERATE}),
@@ -129,6 +135,7 @@ class Key(Record):
         # READ and AUDIT keys are read-only, and a stolen RECOVERY key must not create another.
         "ROTATE": _ROTATE,
         "ROTATE in version 1": _ROTATE | {Scope.READ, Scope.AUDIT},
+        "RENEW": frozenset({Scope.OWNER, Scope.OPERATE}),
     }
 
     operation: KeyOperation
@@ -163,10 +170,15 @@ class Key(Record):
         if self.operation is KeyOperation.REVOKE:
             is_own = self.key == signing_key
             return "REVOKE of the signing key" if is_own else "REVOKE of another key"
-        return "ROTATE"
+        return self.operation.name
 
     def check_rules(self, version: int) -> None:
-        """Rejects the OPERATE and REGISTER scopes under rules versions without them."""
+        """Rejects RENEW and the OPERATE and REGISTER scopes under rules versions without them."""
+        if self.operation is KeyOperation.RENEW:
+            why = "this rules version cannot postpone a key's expiry"
+            require(Rules.of(version).keys_are_renewed, Code.BAD_FIELD, why)
+            why = "RENEW must not have a proof of possession"
+            require(self.possession == NO_POSSESSION, Code.RESERVED_NONZERO, why)
         is_known = self.scope not in {Scope.OPERATE, Scope.REGISTER}
         is_known |= Rules.of(version).operators_agree
         require(

@@ -9,7 +9,6 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, Amount, CardId, NameId, QuoteId, TimestampNs
 from tallystick_ledger.records import CardTerms, Overrun, ReserveMode, ServedUsage
 from tallystick_ledger.spec.refusal import Refused, require, require_row
-from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, CardRow, HoldRow, QuoteRow, TermsRow
 
@@ -25,14 +24,14 @@ def published_card(state: State, card_id: CardId) -> CardRow:
     return row
 
 
-def check_card(place: RecordContext, card: CardRow, payee: AccountRow) -> None:
-    """Checks that a rate card is in effect and matches the payee's owner and unit.
+def check_card(card: CardRow, payee: AccountRow, at_ns: TimestampNs) -> None:
+    """Checks that a rate card is in effect at `at_ns`, and matches the payee's owner and unit.
 
     Raises:
         Refused: NOT_PROVIDER, UNIT_MISMATCH, CARD_NOT_EFFECTIVE.
     """
     check_owner(card, payee)
-    require(card.is_effective(place.timestamp_ns), Code.CARD_NOT_EFFECTIVE)
+    require(card.is_effective(at_ns), Code.CARD_NOT_EFFECTIVE)
 
 
 def check_owner(card: CardRow, payee: AccountRow) -> None:

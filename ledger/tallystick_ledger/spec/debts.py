@@ -47,16 +47,19 @@ _NOTHING = Amount(0)
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """How a capture is funded: from the hold, from available funds, or as a claim."""
+    """How a capture is funded: from the hold, by grants after its expiry, from the payer's
+    available funds, or as a claim.
+    """
 
     pinned: Amount
+    granted: Amount
     available: Amount
     claimed: Amount
 
     @property
     def posted(self) -> Amount:
         """The amount that is paid immediately, excluding the claim."""
-        return amounts.add(self.pinned, self.available)
+        return Amount(self.pinned + self.granted + self.available)
 
 
 def total_charged(hold: HoldRow, terms: TermsRow | None) -> Amount:
@@ -109,18 +112,19 @@ def uncharged(state: State, hold: HoldRow) -> Amount:
     return Amount(charge_limit(hold, terms) - total_charged(hold, terms))
 
 
-def split(state: State, hold: HoldRow, difference: Amount) -> Split:
+def split(state: State, hold: HoldRow, difference: Amount, granted: Amount) -> Split:
     """Splits a capture between the hold, the payer's available funds and a claim.
 
-    A frozen or closed account pays nothing beyond the hold.
+    `granted` is the part of a late capture that grants pay. A frozen or closed account pays nothing
+    beyond the hold.
     """
     rest = hold.rest if hold.is_open else _NOTHING
     pinned = Amount(min(difference, rest))
-    beyond = amounts.subtract(difference, pinned)
+    beyond = Amount(difference - pinned - granted)
     payer = state.accounts[hold.payer_account]
     is_usable = not (payer.is_frozen or payer.flags & AccountFlags.CLOSED)
     available = Amount(min(beyond, payer.available)) if is_usable else _NOTHING
-    return Split(pinned, available, amounts.subtract(beyond, available))
+    return Split(pinned, granted, available, amounts.subtract(beyond, available))
 
 
 def check_claim_cap(state: State, hold: HoldRow, claimed: Amount) -> None:
@@ -136,7 +140,7 @@ def check_claim_cap(state: State, hold: HoldRow, claimed: Amount) -> None:
 
 def charge_overrun(state: State, hold: HoldRow, parts: Split) -> None:
     """Records the part of a capture above the hold and posts what the payer can cover."""
-    beyond = amounts.add(parts.available, parts.claimed)
+    beyond = Amount(parts.granted + parts.available + parts.claimed)
     if beyond > 0:
         terms = state.terms[hold.hold]
         state.terms.put(hold.hold, replace(terms, beyond=amounts.add(terms.beyond, beyond)))

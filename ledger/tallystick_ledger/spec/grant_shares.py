@@ -1,9 +1,10 @@
 """Splits holds and charges between the payer and the grants that subsidize them.
 
-A hold's initial maximum is the *whole*. Each grant reserves a part of it, and the payer the
-remainder. `split` divides captures and refunds in the same proportions, always from the cumulative
-amount. Rounding errors therefore do not accumulate, and no part ever decreases or exceeds its
-reservation. Source: semantics.md section 3.
+Each grant reserves a share of a hold, and the payer the remainder. Since rules version 5, a grant
+pays its ratio of what is charged, within its share, and EXTEND can raise that share. Before that,
+`split` divides captures in the proportions of the hold's initial maximum, the *whole*, as it does
+refunds. Both work from the cumulative amount. Rounding errors therefore do not accumulate, and no
+part ever decreases or exceeds its reservation. Source: semantics.md section 3.
 """
 
 from collections.abc import Sequence
@@ -23,7 +24,7 @@ from tallystick_ledger.limits import MAX_AMOUNT, MAX_SHARES, RATIO_UNITS
 from tallystick_ledger.records import CardTerms, Meter
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts
-from tallystick_ledger.spec.accounts import add_pending, post_pending, release_pending
+from tallystick_ledger.spec.accounts import add_pending, post, post_pending, release_pending
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -179,6 +180,47 @@ def reserve_shares(
     return effects
 
 
+def share_increases(
+    state: State, hold: HoldRow, additional: Amount, timestamp_ns: TimestampNs
+) -> list[Amount]:
+    """Returns how much of an EXTEND each of the hold's grants reserves, in the shares' order."""
+    row = state.shares.get(hold.hold)
+    maximum, left = hold.maximum + additional, int(additional)
+    if row is None or not state.rules.grants_pay_ratio or not amounts.fits(maximum):
+        return []
+    increases = []
+    for share in row.shares:
+        part = min(_free_funds(state, hold, share, timestamp_ns), left)
+        if part > 0:
+            grant = state.grants[share.grant]
+            most = min(maximum * grant.ratio // RATIO_UNITS, grant.cap or MAX_AMOUNT)
+            part = min(part, most - share.maximum)
+        increases.append(Amount(part))
+        left -= part
+    return increases
+
+
+def reserve_increases(
+    state: State, index: int, hold: HoldRow, own: Amount, increases: list[Amount]
+) -> list[Effect]:
+    """Reserves the grants' parts of an EXTEND, and returns the INCREASE effects that record it.
+
+    `hold` has its new maximum, and the payer's part `own` is already reserved. Its effect comes
+    first, even if it is 0. If no grant takes a part, there are no effects.
+    """
+    if not any(increases):
+        return []
+    row, effects = state.shares[hold.hold], [_effect(hold, Cause.INCREASE, index, own)]
+    raised = []
+    for share, part in zip(row.shares, increases, strict=True):
+        raised.append(replace(share, maximum=amounts.add(share.maximum, part)))
+        if part > 0:
+            add_pending(state, grant_account(share.grant), hold.payee_account, part)
+            effects.append(_effect(hold, Cause.INCREASE, index, part, share.grant))
+    state.shares.put(hold.hold, replace(row, whole=hold.maximum, shares=tuple(raised)))
+    return effects
+
+
 def pay_hold(
     state: State, index: int, hold: HoldRow, amount: Amount, timestamp_ns: TimestampNs
 ) -> list[Effect]:
@@ -190,7 +232,10 @@ def pay_hold(
     row = state.shares.get(hold.hold)
     shares = () if row is None else row.shares
     paid = [share.paid for share in shares]
-    due = [] if row is None else _cumulative_shares(row, amount)
+    if row is None or state.rules.grants_pay_ratio:
+        due = _shares_by_ratio(state, hold, shares, amount)
+    else:
+        due = _cumulative_shares(row, amount)
     own = amount - sum(due) - (hold.captured - sum(paid))
     effects = [_pay(state, hold, Cause.CAPTURE, index, Amount(own))]
     for share, before, after in zip(shares, paid, due, strict=True):
@@ -203,6 +248,32 @@ def pay_hold(
         changed = tuple(replace(share, paid=after) for share, after in now_paid)
         state.shares.put(row.hold, replace(row, shares=changed))
     state.put_hold(replace(hold, captured=amount))
+    return effects
+
+
+def late_shares(
+    state: State, hold: HoldRow, step: Amount, total: Amount, timestamp_ns: TimestampNs
+) -> list[Share]:
+    """Returns what an expired hold's grants pay of a late capture, from their unreserved funds.
+
+    The capture raises the charge by `step`, to `total`. After an earlier charge beyond the hold,
+    they pay nothing, because they would otherwise catch up on what the payer has already paid.
+    """
+    row = state.shares.get(hold.hold)
+    if row is None or not state.rules.grants_pay_ratio or state.terms[hold.hold].beyond > 0:
+        return []
+    room = [min(each.rest, _free_funds(state, hold, each, timestamp_ns)) for each in row.shares]
+    parts = zip(row.shares, _steps_to_ratio(state, row.shares, room, step, total), strict=True)
+    return [Share(share.grant, Amount(part)) for share, part in parts if part > 0]
+
+
+def pay_late(state: State, index: int, hold: HoldRow, parts: list[Share]) -> list[Effect]:
+    """Posts the result of `late_shares`, and returns a CAPTURE effect for each grant."""
+    effects = []
+    for part in parts:
+        post(state, grant_account(part.grant), hold.payee_account, part.maximum)
+        effect = _effect(hold, Cause.CAPTURE, index, part.maximum, part.grant)
+        effects.append(replace(effect, beyond=part.maximum))
     return effects
 
 
@@ -272,8 +343,51 @@ def settle(state: State, grant_id: GrantId, timestamp_ns: TimestampNs) -> None:
         state.put_grant(replace(grant, settled_at_ns=timestamp_ns))
 
 
+def _free_funds(state: State, hold: HoldRow, share: Share, timestamp_ns: TimestampNs) -> int:
+    """Returns the unreserved funds of a share's grant, or 0 if it may no longer fund the hold."""
+    grant = state.grants.get(share.grant)
+    if grant is None or not grant.is_live(timestamp_ns) or _is_kept(state, grant):
+        return 0
+    if _are_related(state, grant, state.accounts[hold.payee_account].owner):
+        return 0
+    return state.accounts[grant_account(share.grant)].available
+
+
+def _steps_to_ratio(
+    state: State, shares: Sequence[Share], room: Sequence[int], step: int, total: Amount
+) -> list[int]:
+    """Returns what each grant pays of `step`, in order, to come closer to its ratio of `total`.
+
+    Each pays at most its `room`. A grant without room may have been pruned.
+    """
+    steps = []
+    for share, most in zip(shares, room, strict=True):
+        target = total * state.grants[share.grant].ratio // RATIO_UNITS if most > 0 else 0
+        steps.append(min(max(target - share.paid, 0), most, step))
+        step -= steps[-1]
+    return steps
+
+
+def _shares_by_ratio(
+    state: State, hold: HoldRow, shares: Sequence[Share], amount: Amount
+) -> list[Amount]:
+    """Returns each grant's cumulative share once `amount` has been captured from the hold.
+
+    The grants also pay, in order, whatever exceeds the payer's own reservation.
+    """
+    room, step = [share.rest for share in shares], amount - hold.captured
+    steps = _steps_to_ratio(state, shares, room, step, amount)
+    excess = max(step - sum(steps) - (hold.rest - sum(room)), 0)
+    due = []
+    for share, part in zip(shares, steps, strict=True):
+        more = min(excess, share.rest - part)
+        excess -= more
+        due.append(Amount(share.paid + part + more))
+    return due
+
+
 def _cumulative_shares(row: SharesRow, amount: Amount) -> list[Amount]:
-    """Returns each grant's cumulative share once `amount` has been captured.
+    """Returns each grant's cumulative share once `amount` has been captured, before version 5.
 
     The payer alone pays any amount that EXTEND added to the initial maximum.
     """

@@ -1,4 +1,4 @@
-"""The rules for EXTEND, CAPTURE and RELEASE, and the expiry of holds.
+"""The rules for EXTEND, TAKE, CAPTURE and RELEASE, and the expiry of holds.
 
 A hold is open from its RESERVE (`reserving`) until a final CAPTURE, a RELEASE or its expiry. While
 it is open, its remainder (maximum - captured) counts in the payee's credits_pending, and in the
@@ -17,6 +17,7 @@ from tallystick_ledger.records import (
     Extend,
     Release,
     ReserveMode,
+    Take,
 )
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts, card_pricing, debts, grant_shares, mandates, quotes
@@ -40,6 +41,7 @@ from tallystick_ledger.state_rows import (
     HoldStatus,
     MandateRow,
     QuoteRow,
+    Share,
 )
 
 _ENDED_BY_PAYEE: Final = (HoldStatus.CAPTURED, HoldStatus.RELEASED)
@@ -47,6 +49,9 @@ _ENDED_BY_PAYEE: Final = (HoldStatus.CAPTURED, HoldStatus.RELEASED)
 
 def extend(state: State, place: RecordContext, record: Extend) -> list[Effect]:
     """Executes EXTEND, which raises a hold's maximum or postpones its expiry.
+
+    Returns:
+        An INCREASE effect for each funding source, if grants reserve a part of the increase.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; HOLD_NOT_FOUND, NOT_PAYER, NOT_PAYEE,
@@ -80,19 +85,41 @@ def extend(state: State, place: RecordContext, record: Extend) -> list[Effect]:
         quotes.check_not_expired(place, quote)
         quotes.check_covers(quote, additional)
     counting = check_limits(state, place, payer, additional, pin=hold.hold, payee=payee.account)
-    check_funds(payer, additional)
+    increases = grant_shares.share_increases(state, hold, additional, place.timestamp_ns)
+    own = Amount(additional - sum(increases))
+    check_funds(payer, own)
     require(amounts.fits(hold.maximum + additional), Code.AMOUNT_OVERFLOW)
     require(amounts.fits(payee.credits_pending + additional), Code.AMOUNT_OVERFLOW)
 
     count(state, counting, additional, pin=hold.hold)
-    add_pending(state, hold.payer_account, hold.payee_account, additional)
+    add_pending(state, hold.payer_account, hold.payee_account, own)
     maximum = amounts.add(hold.maximum, additional)
     expires_at_ns = record.expires_at_ns or hold.expires_at_ns
-    state.put_hold(replace(hold, maximum=maximum, expires_at_ns=expires_at_ns))
+    hold = replace(hold, maximum=maximum, expires_at_ns=expires_at_ns)
+    state.put_hold(hold)
     if mandate is not None:
         mandates.consume_cap(state, mandate, additional)
     if quote is not None:
         quotes.redeem(state, quote, additional)
+    return grant_shares.reserve_increases(state, place.index, hold, own, increases)
+
+
+def take(state: State, place: RecordContext, record: Take) -> list[Effect]:
+    """Executes TAKE, with which the payee claims a hold for one call.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; HOLD_NOT_FOUND, NOT_PAYEE; HOLD_MODE for a
+            cross-ledger hold; HOLD_ENDED, HOLD_EXPIRED; ACCOUNT_CLOSED, ACCOUNT_FROZEN for the
+            payee's account; HOLD_TAKEN.
+    """
+    check_key_and_scope(state, place, record)
+    hold = _hold_of_payee(state, place, record.hold)
+    require(hold.hold not in state.destinations, Code.HOLD_MODE)
+    _check_open_and_not_due(hold, place.timestamp_ns)
+    check_open(state.accounts[hold.payee_account])
+    require(not hold.is_taken and hold.captured == 0, Code.HOLD_TAKEN)
+
+    state.put_hold(replace(hold, is_taken=True))
     return []
 
 
@@ -125,6 +152,8 @@ def capture(state: State, place: RecordContext, record: Capture) -> list[Effect]
     is_late = debts.allows_late_capture(state, hold, terms, final=record.final)
     is_same = amount == charged and (crossing is None or crossing.delivered == record.delivered)
     if is_same and (is_late or hold.status is HoldStatus.CAPTURED):
+        if is_late:
+            _close_expired(state, hold, HoldStatus.CAPTURED)
         return []
     if is_late:
         debts.check_grace(state, hold, place.timestamp_ns)
@@ -138,26 +167,22 @@ def capture(state: State, place: RecordContext, record: Capture) -> list[Effect]
         card_pricing.check_price(state, hold, terms, record.usage, record.amount)
     require(amount >= charged, Code.CAPTURE_LOWERED)
     require(amount <= debts.charge_limit(hold, terms), Code.CAPTURE_EXCEEDS_HOLD)
-    parts = debts.split(state, hold, amounts.subtract(amount, charged))
+    step = amounts.subtract(amount, charged)
+    late = (
+        grant_shares.late_shares(state, hold, step, amount, place.timestamp_ns) if is_late else []
+    )
+    parts = debts.split(state, hold, step, Amount(sum(share.maximum for share in late)))
     may_owe = hold.hold not in state.mandated_holds
     require(parts.claimed == 0 or may_owe, Code.INSUFFICIENT_FUNDS)
     debts.check_claim_cap(state, hold, parts.claimed)
     check_credit_room(payee, parts.posted)
 
-    effects: list[Effect] = []
-    if parts.pinned > 0:
-        captured = amounts.add(hold.captured, parts.pinned)
-        effects = grant_shares.pay_hold(state, place.index, hold, captured, place.timestamp_ns)
-        hold = state.holds[hold.hold]
-        reduce_held_usage(state, hold.hold, amounts.subtract(hold.maximum, hold.captured))
-    debts.charge_overrun(state, hold, parts)
-    if parts.available > 0:
-        effects = grant_shares.add_overrun(place.index, hold, effects, parts.available)
-    effects = [replace(effect, card=card_pricing.pricing_card_id(terms)) for effect in effects]
-    effects += debts.add_claim(state, place, hold, parts.claimed)
+    effects = _pay(state, place, hold, parts, late)
     if crossing is not None:
         state.destinations.put(hold.hold, replace(crossing, delivered=record.delivered))
-    if record.final and not is_late:
+    if is_late:
+        _close_expired(state, hold, HoldStatus.CAPTURED)
+    elif record.final:
         effects += _close_by_payee(state, place, hold.hold, HoldStatus.CAPTURED)
     return effects
 
@@ -174,6 +199,10 @@ def release(state: State, place: RecordContext, record: Release) -> list[Effect]
     """
     check_key_and_scope(state, place, record)
     hold = _hold_of_payee(state, place, record.hold)
+    is_payable = debts.allows_late_capture(state, hold, state.terms.get(hold.hold), final=True)
+    if is_payable and state.rules.expired_holds_close:
+        _close_expired(state, hold, HoldStatus.RELEASED)
+        return []
     _check_open_and_not_due(hold, place.timestamp_ns)
 
     return _close_by_payee(state, place, hold.hold, HoldStatus.RELEASED)
@@ -195,6 +224,25 @@ def sweep(
             return swept, effects
         effects += _close_hold(state, Cause.EXPIRY, index, hold, HoldStatus.EXPIRED, timestamp_ns)
     return limit, effects
+
+
+def _pay(
+    state: State, place: RecordContext, hold: HoldRow, parts: debts.Split, late: list[Share]
+) -> list[Effect]:
+    """Posts a checked capture. `late` has the grants' parts if the hold has expired."""
+    terms = state.terms.get(hold.hold)
+    effects: list[Effect] = []
+    if parts.pinned > 0:
+        captured = amounts.add(hold.captured, parts.pinned)
+        effects = grant_shares.pay_hold(state, place.index, hold, captured, place.timestamp_ns)
+        hold = state.holds[hold.hold]
+        reduce_held_usage(state, hold.hold, amounts.subtract(hold.maximum, hold.captured))
+    debts.charge_overrun(state, hold, parts)
+    if parts.available > 0 or late:
+        effects = grant_shares.add_overrun(place.index, hold, effects, parts.available)
+        effects += grant_shares.pay_late(state, place.index, hold, late)
+    effects = [replace(effect, card=card_pricing.pricing_card_id(terms)) for effect in effects]
+    return effects + debts.add_claim(state, place, hold, parts.claimed)
 
 
 def _named_destination(state: State, hold: HoldRow, record: Capture) -> DestinationRow | None:
@@ -262,6 +310,16 @@ def _check_open_and_not_due(hold: HoldRow, timestamp_ns: TimestampNs) -> None:
     require(hold.status not in _ENDED_BY_PAYEE, Code.HOLD_ENDED)
     require(hold.status is not HoldStatus.EXPIRED, Code.HOLD_EXPIRED)
     require(hold.expires_at_ns > timestamp_ns, Code.HOLD_EXPIRED)
+
+
+def _close_expired(state: State, hold: HoldRow, status: HoldStatus) -> None:
+    """Since version 5, ends an expired hold's grace period, and returns what it has not charged to
+    its limits and its mandate.
+    """
+    if state.rules.expired_holds_close:
+        debts.release_uncharged_usage(state, hold)
+        mandates.restore_cap(state, hold.hold, debts.uncharged(state, hold))
+        state.put_hold(replace(hold, status=status))
 
 
 def _close_by_payee(

@@ -49,9 +49,7 @@ def check_key_quota(
         require(count < cap, Code.CAP_EXCEEDED)
         return None
     if by_owner:
-        keys = state.keys.members(principal)
-        active = count - sum(not is_active(row, place.timestamp_ns) for row in keys)
-        require(active < cap, Code.CAP_EXCEEDED)
+        check_active_keys(state, place, principal)
     cap_of_all = cap * (ENDED_KEYS_FACTOR if by_owner else ENDED_KEYS_FACTOR - 1)
     cap_of_line = max(MIN_LINE_KEYS, cap // LINE_KEYS_DIVISOR)
     line = [] if by_owner else rotation_keys(state, rotation_root(state, place.signing_key))
@@ -64,6 +62,16 @@ def check_key_quota(
     require(count - len(spare) < cap_of_all, Code.CAP_EXCEEDED)
     require(len([row for row in line if row not in spare]) < cap_of_line, Code.CAP_EXCEEDED)
     return _oldest_evictable(state, principal, spare)
+
+
+def check_active_keys(state: State, place: RecordContext, principal: PrincipalId) -> None:
+    """Checks that a principal may have one more active key.
+
+    Raises:
+        Refused: CAP_EXCEEDED.
+    """
+    inactive = sum(not is_active(row, place.timestamp_ns) for row in state.keys.members(principal))
+    require(state.key_count(principal) - inactive < state.genesis.caps.keys, Code.CAP_EXCEEDED)
 
 
 def _evictable_keys(

@@ -22,7 +22,7 @@ from tallystick_ledger.spec.key_chains import rotation_root
 from tallystick_ledger.spec.proposals import record_approval
 from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
-from tallystick_ledger.spec.spending import current_window, end_of_window
+from tallystick_ledger.spec.spending import current_window, end_of_window, is_shut_out
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import LimitRow, ZoneRow
 from tallystick_ledger.state_rows.limit import limit_key
@@ -54,11 +54,16 @@ def limit(state: State, place: RecordContext, record: Limit) -> list[Effect]:
         if old is not None:
             state.limits.remove(key)
         return []
+    if record.target is LimitTarget.KEY and is_spend(state, place):
+        require(not is_shut_out(state, PublicKey(subject), record.unit), Code.LIMIT_WIDENED)
     row = _build_limit_row(state, place, record, subject, old)
     if old is None:
         require(state.limits.count(place.principal) < MAX_LIMITS, Code.CAP_EXCEEDED)
 
     state.limits.put(key, row)
+    if record.target is LimitTarget.KEY and state.rules.limits_confine_keys:
+        first = state.keys[PublicKey(subject)]
+        state.keys.put(first.key, replace(first, is_confined=True))
     return []
 
 

@@ -1,13 +1,14 @@
 """The rule for METER, which prices and pays for usage in one step.
 
 The payer signs the record, or the payee under a mandate. There is no hold, so the funds must be
-available when it is applied. The record's timestamp selects the rate card's time window. Source:
-semantics.md section 3.
+available when it is applied. The record's timestamp selects the rate card and its time window, or
+its time of use if it is DATED. Source: semantics.md section 3.
 """
 
 from dataclasses import replace
 
-from tallystick_ledger.ids import Amount, QuoteId, grant_account
+from tallystick_ledger.codes import Code
+from tallystick_ledger.ids import Amount, QuoteId, TimestampNs, grant_account
 from tallystick_ledger.records import Group, Meter
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts, card_pricing, grant_shares, mandates, quotes
@@ -18,6 +19,7 @@ from tallystick_ledger.spec.accounts import (
     check_movable,
     post,
 )
+from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.spec.signer_checks import (
     RecordContext,
     check_key_and_scope,
@@ -37,7 +39,8 @@ def meter(state: State, place: RecordContext, record: Meter) -> list[Effect]:
         A METER effect for the payer's part, even if it is 0, then one for each grant's share.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND,
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; if DATED,
+            USAGE_TOO_EARLY, USAGE_TOO_OLD; DEBIT_NOT_FOUND,
             CREDIT_NOT_FOUND, CARD_NOT_FOUND; for the payer's, then for the payee's account:
             ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT; UNIT_MISMATCH,
             NOT_A_MEMBER; NOT_PROVIDER, UNIT_MISMATCH, CARD_NOT_EFFECTIVE; UNPRICED, PRICE_MISMATCH;
@@ -50,6 +53,7 @@ def meter(state: State, place: RecordContext, record: Meter) -> list[Effect]:
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.METERING, record.reference, unique=record.unique)
+    priced_at_ns = _time_of_prices(state, place, record)
     payer, payee, mandate = mandates.parties(state, place, record, record.mandate)
     prices: CardRow | QuoteRow
     if record.by_quote:
@@ -65,9 +69,10 @@ def meter(state: State, place: RecordContext, record: Meter) -> list[Effect]:
     if isinstance(prices, QuoteRow):
         quotes.check_in_force(place, prices, payee)
     else:
-        card_pricing.check_card(place, prices, payee)
-    at_ns = place.timestamp_ns
-    card_pricing.check_amount(state, prices, record.model, record.usage, at_ns, record.amount)
+        card_pricing.check_card(prices, payee, priced_at_ns)
+    card_pricing.check_amount(
+        state, prices, record.model, record.usage, priced_at_ns, record.amount
+    )
     if mandate is not None:
         mandates.check_covers(mandate, amount)
     if isinstance(prices, QuoteRow):
@@ -76,7 +81,7 @@ def meter(state: State, place: RecordContext, record: Meter) -> list[Effect]:
     if isinstance(prices, QuoteRow):
         quotes.check_cap(state, prices)
     counting = check_limits(state, place, payer, amount)
-    agreed = grant_shares.ChargeScope.from_meter(record)
+    agreed, at_ns = grant_shares.ChargeScope.from_meter(record), place.timestamp_ns
     parts = grant_shares.select_grants(state, payer.owner, (payer, payee), agreed, amount, at_ns)
     own = amounts.subtract(amount, Amount(sum(share.maximum for share in parts)))
     check_funds(payer, own)
@@ -89,6 +94,24 @@ def meter(state: State, place: RecordContext, record: Meter) -> list[Effect]:
     if isinstance(prices, QuoteRow):
         quotes.redeem(state, prices, amount, record.quote)
     return _pay(state, place, record, parts, own)
+
+
+def _time_of_prices(state: State, place: RecordContext, record: Meter) -> TimestampNs:
+    """Returns the time whose prices apply.
+
+    A DATED record may be only so old that its rate card, and the idempotency key of an earlier
+    charge for it, are certainly retained.
+
+    Raises:
+        Refused: USAGE_TOO_EARLY, USAGE_TOO_OLD.
+    """
+    if not record.is_dated:
+        return place.timestamp_ns
+    age_ns = place.timestamp_ns - record.occurred_at_ns
+    max_age_ns = min(state.genesis.hold_max_lifetime_ns, state.reference_retention().window_ns)
+    require(age_ns >= 0, Code.USAGE_TOO_EARLY)
+    require(age_ns <= max_age_ns, Code.USAGE_TOO_OLD)
+    return record.occurred_at_ns
 
 
 def _pay(

@@ -99,6 +99,7 @@ def key(state: State, place: RecordContext, record: Key) -> list[Effect]:
         KeyOperation.ADD: key_add,
         KeyOperation.REVOKE: key_revoke,
         KeyOperation.ROTATE: key_rotate,
+        KeyOperation.RENEW: key_renew,
     }[record.operation]
     operation(state, place, record)
     return []
@@ -199,6 +200,30 @@ def key_rotate(state: State, place: RecordContext, record: Key) -> None:
     else:
         ends = [until for until in (record.until_ns, old.until_ns) if until != 0]
         state.keys.put(old.key, replace(old, until_ns=min(ends)))
+
+
+def key_renew(state: State, place: RecordContext, record: Key) -> None:
+    """Postpones the expiry of a key, which may already have expired.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_NOT_FOUND;
+            KEY_STATE if the key is revoked or replaced; EXPIRY_INVALID if it never expires, or the
+            new expiry is earlier or has passed; CAP_EXCEEDED if it has expired.
+        ApprovalsPending: More operators must sign the proposal.
+    """
+    check_key_and_scope(state, place, record)
+    require(_may_manage_keys(state, place, record.principal), Code.PRINCIPAL_MISMATCH)
+    row = require_row(state.keys.get(record.key), Code.KEY_NOT_FOUND)
+    require(row.principal == record.principal, Code.KEY_NOT_FOUND)
+    require(row.status is KeyStatus.ACTIVE and not newer_keys(state, row), Code.KEY_STATE)
+    is_postponed = 0 < row.until_ns <= record.until_ns
+    require(is_postponed and record.until_ns > place.timestamp_ns, Code.EXPIRY_INVALID)
+    if not is_active(row, place.timestamp_ns):
+        key_eviction.check_active_keys(state, place, row.principal)
+    if state.keys[place.signing_key].scope is Scope.OPERATE:
+        proposals.record_approval(state, place)
+
+    state.keys.put(row.key, replace(row, until_ns=record.until_ns))
 
 
 def name(state: State, place: RecordContext, record: Name) -> list[Effect]:

@@ -172,7 +172,7 @@ def check_prices(
         has_model = any(line.model == terms.model for line in deal.prices.lines)
         require(has_model, Code.UNPRICED)
     elif deal.prices is not None:
-        card_pricing.check_card(place, deal.prices, deal.payee)
+        card_pricing.check_card(deal.prices, deal.payee, place.timestamp_ns)
         card_pricing.check_model(state, deal.prices, terms)
     if deal.mandate is not None:
         mandates.check_covers(deal.mandate, Amount(record.maximum))

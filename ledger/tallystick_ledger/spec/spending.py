@@ -10,7 +10,16 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import NO_ID, NS_PER_S, AccountId, Amount, TimestampNs, UnitId, ZoneId
+from tallystick_ledger.ids import (
+    NO_ID,
+    NS_PER_S,
+    AccountId,
+    Amount,
+    PublicKey,
+    TimestampNs,
+    UnitId,
+    ZoneId,
+)
 from tallystick_ledger.limits import MAX_MARKS
 from tallystick_ledger.records import Limit, LimitTarget, LimitWindow, Scope
 from tallystick_ledger.results import LimitDetail
@@ -150,6 +159,19 @@ def end_of_window(
     return require_row(window_end_ns(timestamp_ns, table, is_month=is_month), Code.ZONE_HORIZON)
 
 
+def is_shut_out(state: State, line: PublicKey, unit: UnitId) -> bool:
+    """Returns whether a confined key has limits, but none in `unit`.
+
+    `line` is the first key of the key's rotation chain.
+    """
+    first = state.keys[line]
+    if not first.is_confined:
+        return False
+    rows = state.limits.members(first.principal)
+    units = {row.unit for row in rows if (row.target, row.subject) == (LimitTarget.KEY, line)}
+    return bool(units) and unit not in units
+
+
 def _applicable_limits(
     state: State, place: RecordContext, payer: AccountRow, payee: AccountId | None
 ) -> Iterator[tuple[LimitRow, int]]:
@@ -178,8 +200,15 @@ def _limits_of_keys(
 ) -> Iterator[tuple[LimitRow, int]]:
     """Yields the spending limits of the signing key and its delegation ancestors, each with its
     number of levels above the signing key.
+
+    Raises:
+        Refused: LIMIT_EXCEEDED on reaching a key that may not spend in `unit`.
     """
     for above, line in enumerate(delegation_chain(state, place.signing_key)):
+        if is_shut_out(state, line, unit):
+            raise Refused(
+                Code.LIMIT_EXCEEDED, LimitDetail(LimitTarget.KEY, None, above, 0).encode()
+            )
         for row in _subject_limits(state, LimitTarget.KEY, line, unit):
             yield row, above
 

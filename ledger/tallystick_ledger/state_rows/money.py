@@ -102,9 +102,10 @@ class HoldRow(Row):
         captured: The amount captured so far.
         expires_at_ns: The time at which uncaptured funds are released automatically.
         status: The hold's status.
-        ended_at_ns: The time at which the hold closed; 0 while open.
+        ended_at_ns: The time at which the hold stopped being open; 0 until then.
         created_at_ns: The timestamp of the RESERVE, from which the maximum lifetime counts.
         mode: How the hold is priced. All modes except FLAT have terms.
+        is_taken: Whether the payee has taken the hold for a call. Since rules version 5.
     """
 
     TABLE = Table.HOLD
@@ -118,6 +119,7 @@ class HoldRow(Row):
         expires_at_ns=u64_at(80),
         status=u16_at(88, HoldStatus),
         mode=u16_at(90, ReserveMode),
+        is_taken=u16_at(92, bool),
         ended_at_ns=u64_at(96),
         created_at_ns=u64_at(104),
     )
@@ -132,6 +134,7 @@ class HoldRow(Row):
     ended_at_ns: TimestampNs
     created_at_ns: TimestampNs
     mode: ReserveMode = ReserveMode.FLAT
+    is_taken: bool = False
 
     @property
     def is_open(self) -> bool:

@@ -91,6 +91,8 @@ class KeyRow(Row):
         registered_at: The sequence number of its registration; 0 for the genesis.
         until_ns: The key's expiry; 0 for none.
         revoked_at: The sequence number of its revocation; 0 if it is not revoked.
+        is_confined: Whether the key and its replacements spend only in the units of their limits,
+            if they have any. Only a chain's first key has this mark. Since rules version 5.
     """
 
     TABLE = Table.KEY
@@ -100,6 +102,7 @@ class KeyRow(Row):
         principal=id_at(32),
         scope=u16_at(48, Scope),
         status=u16_at(50, KeyStatus),
+        is_confined=u16_at(52, bool),
         registered_at=u64_at(56),
         until_ns=u64_at(64),
         revoked_at=u64_at(72),
@@ -112,6 +115,7 @@ class KeyRow(Row):
     registered_at: SequenceNumber
     until_ns: TimestampNs
     revoked_at: SequenceNumber
+    is_confined: bool = False
 
 
 @dataclass(frozen=True, slots=True)

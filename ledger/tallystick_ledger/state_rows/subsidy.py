@@ -146,11 +146,11 @@ class Share(Packed):
 
 @dataclass(frozen=True, slots=True)
 class SharesRow(Row):
-    """The grants that fund part of a hold, as determined by its RESERVE.
+    """The grants that fund part of a hold, as chosen by its RESERVE.
 
     Attributes:
         hold: The hold's id.
-        whole: The hold's initial maximum, of which the shares are parts.
+        whole: The hold's maximum when the shares were last set or raised.
         shares: 1 to 4 shares in payment order. Each is a grant id (16 bytes), the u128 amount
             reserved and the u128 amount paid.
     """

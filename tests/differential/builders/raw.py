@@ -18,6 +18,7 @@ NONCE: Final = b"nonce of a test."
 ZERO_ID: Final = bytes(16)
 UNIQUE: Final = 1
 FINAL: Final = 2
+DATED: Final = 64
 FREE: Final = 4
 SAME_AS: Final = 8
 DEFERRED: Final = 16
@@ -42,6 +43,7 @@ METER: Final = 0x0405
 MANDATE: Final = 0x0406
 MANDATE_END: Final = 0x0407
 PAY_CLAIM: Final = 0x0408
+TAKE: Final = 0x0409
 CHANNEL: Final = 0x0501
 TOP_UP: Final = 0x0502
 VOUCHER: Final = 0x0503
@@ -67,7 +69,7 @@ SETTLE: Final = 0x0B03
 FAIL: Final = 0x0B04
 CONT: Final = 0xFFFF
 
-ADD, REVOKE, ROTATE = 1, 2, 3
+ADD, REVOKE, ROTATE, RENEW = 1, 2, 3, 4
 OPEN, FREEZE, UNFREEZE, CLOSE = 1, 2, 3, 4
 OWNER, SPEND, METER_SCOPE, NODE, OPERATE = 1, 2, 3, 4, 5
 PRICE_SCOPE, READ, AUDIT, RECOVERY, CHANNEL_SCOPE, REGISTER = 6, 7, 8, 9, 10, 11
@@ -123,7 +125,7 @@ def key(
     possession: bytes | None = None,
 ) -> bytes:
     if possession is None:
-        possession = bytes(64) if operation == REVOKE else b"\x01" * 64
+        possession = bytes(64) if operation in (REVOKE, RENEW) else b"\x01" * 64
     parts = {
         6: bytes((operation, scope)),
         8: key_bytes,
@@ -199,6 +201,10 @@ def capture(
 
 def release(hold: bytes) -> bytes:
     return head(RELEASE, 0, {8: hold})
+
+
+def take(hold: bytes) -> bytes:
+    return head(TAKE, 0, {8: hold})
 
 
 def pay_claim(claim: bytes, amount: int, debit: bytes, *, operation: int = PAY) -> bytes:

@@ -63,7 +63,8 @@ def _metered(
     used = _used(draft, payer, given, priced)
     tier = _some_name(draft, NameKind.TIER)
     region = _some_name(draft, NameKind.REGION)
-    amount = price_of(world, row, model, used, (tier, region), draft.about_ns)
+    used_ns = _time_of_use(draft, row) if world.state.rules.meters_are_dated else None
+    amount = price_of(world, row, model, used, (tier, region), used_ns or draft.about_ns)
     if amount is None or world.chance(0.12):
         amount = world.pick(((amount or 1) + 1, 0 if world.odd(0.3) else 1, 2))
     reference, flags = some_reference(draft)
@@ -77,11 +78,26 @@ def _metered(
         min(amount, MAX_U128),
         content,
         reference,
-        flags=flags,
+        flags=flags if used_ns is None else flags | raw.DATED,
         source=world.pick((0, 4)) if world.odd(0.05) else world.rng.randint(1, 3),
-        occurred_at_ns=world.pick((0, draft.about_ns)),
+        occurred_at_ns=world.pick((0, draft.about_ns)) if used_ns is None else used_ns,
     )
     return raw.with_conts(record[:128], []) if world.odd(0.04) else record
+
+
+def _time_of_use(draft: Draft, card: CardRow | None) -> int | None:
+    """Picks a time near an edge for a DATED record, or None for another record."""
+    world, now_ns = draft.world, draft.about_ns
+    if world.chance(0.4):
+        return None
+    ages_ns = (
+        0,
+        world.state.genesis.hold_max_lifetime_ns,
+        world.state.reference_retention().window_ns,
+    )
+    edges = [now_ns - each for each in ages_ns]
+    edges += [] if card is None else [card.effective_from_ns, card.superseded_from_ns or now_ns]
+    return min(max(world.pick(edges) + world.pick((-1, 0, 0, 1)), 0), MAX_U64)
 
 
 def _used(

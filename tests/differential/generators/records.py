@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.differential.builders import raw
+from tests.differential.generators import fifth
 from tests.differential.generators.channels import (
     channel,
     channel_close,
@@ -444,6 +445,9 @@ def random_record(draft: Draft) -> bytes:
     decides = draft.signer.scope is Scope.OPERATE and world.state.rules.operators_agree
     if decides and world.chance(0.5):
         return order(draft)
+    if world.state.rules.holds_are_taken and world.chance(0.3):
+        record = fifth.record(draft)
+        return spoiled(draft, record) if world.odd(0.09) else record
     if world.state.rules.issuers_are_bounded and world.chance(0.15):
         record = of_owner(draft) if draft.signer.scope is Scope.OWNER else order(draft)
         return spoiled(draft, record) if world.odd(0.09) else record

@@ -22,10 +22,10 @@ def a_debt_has_no_limit(patch: pytest.MonkeyPatch) -> None:
 
 
 def all_beyond_the_hold_is_claimed(patch: pytest.MonkeyPatch) -> None:
-    def split(state: State, hold: HoldRow, difference: Amount) -> debts.Split:
-        parts = original(state, hold, difference)
+    def split(state: State, hold: HoldRow, difference: Amount, granted: Amount) -> debts.Split:
+        parts = original(state, hold, difference, granted)
         claimed = amounts.add(parts.available, parts.claimed)
-        return debts.Split(parts.pinned, Amount(0), claimed)
+        return debts.Split(parts.pinned, parts.granted, Amount(0), claimed)
 
     original = debts.split
     patch.setattr(debts, "split", split)

@@ -36,12 +36,13 @@ ENVELOPE_CODES = {
 # test_corrections.py and test_upgrade.py.
 BLOCK_CODES = {Code.CITATIONS_FULL, Code.RULES_STATE}
 # Added in later rules versions. See test_consent.py, test_netting_bounds.py, test_membership.py,
-# test_issuers.py and test_withdrawals.py.
+# test_issuers.py, test_withdrawals.py, test_take.py and test_dated_usage.py.
 LATER_CODES = {
     *(Code.NOT_ADMITTED, Code.NETTING_FULL, Code.AUTHORITY_STATE),
     *(Code.NODE_NOT_FOUND, Code.NODE_EXISTS, Code.NODE_STATE, Code.NODE_UNPROVED),
     *(Code.ISSUER_STATE, Code.NOT_REPLACEABLE, Code.CONSENT_NOT_FOUND),
     *(Code.SIGNATURE_NOT_FOUND, Code.CEILING_STATE),
+    *(Code.HOLD_TAKEN, Code.USAGE_TOO_EARLY, Code.USAGE_TOO_OLD),
 }
 
 

@@ -124,7 +124,7 @@ class SpendableAmount:
         another bound lower. Otherwise, or if that limit was not read, it is the lowest bound.
         """
         source = lowest = min(self.bounds).name
-        if isinstance(error, LimitExceeded):
+        if isinstance(error, LimitExceeded) and error.window is not None:
             # `above` counts the delegations from the signer up to the key that has the limit. A key
             # above the one with the API key's budget is the team's.
             is_teams = error.above > self.budget_level

@@ -177,6 +177,7 @@ impl State {
             principal: self.find_principal(row.principal)?,
             scope: row.scope,
             revoked: row.status == KeyStatus::Revoked,
+            is_confined: row.is_confined,
             registered_at: row.registered_at,
             until_ns: row.until_ns,
             revoked_at: row.revoked_at,
@@ -276,6 +277,7 @@ impl State {
             captured: row.captured,
             expires_at_ns: row.expires_at_ns,
             status: row.status,
+            is_taken: row.is_taken,
             ended_at_ns: row.ended_at_ns,
             created_at_ns: row.created_at_ns,
             terms: Slot::MAX,
@@ -489,4 +491,9 @@ impl State {
             None => Ok(()),
         }
     }
+}
+
+fn boolean(byte: u8) -> Result<bool, RowError> {
+    require(byte <= 1, "boolean field is neither 0 nor 1")?;
+    Ok(byte == 1)
 }

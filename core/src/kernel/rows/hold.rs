@@ -16,6 +16,8 @@ pub struct Hold {
     pub captured: u128,
     pub expires_at_ns: u64,
     pub status: HoldStatus,
+    /// Whether the payee has taken the hold for a call.
+    pub is_taken: bool,
     /// When the hold ended, or 0 while it is open.
     pub ended_at_ns: u64,
     pub created_at_ns: u64,

@@ -52,6 +52,9 @@ pub struct Key {
     pub principal: Slot,
     pub scope: Scope,
     pub revoked: bool,
+    /// Whether the key's chain spends only in the units of its limits, if it has any. Only the
+    /// first key of a chain has this mark.
+    pub is_confined: bool,
     pub registered_at: u64,
     /// Expiry time, or 0 if the key never expires.
     pub until_ns: u64,

@@ -32,6 +32,8 @@ pub enum Cause {
     /// The payment by the issuer of an exchange quote to the principal that accepts it.
     Exchange = 19,
     Reprice = 20,
+    /// A funding source's part of an EXTEND that grants partly fund.
+    Increase = 21,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,9 +3,10 @@
 //! A hold's initial maximum is the *whole*. Each grant reserves a share of it and the payer the
 //! rest. Captures and refunds are split in the same proportions, always recomputed from the
 //! cumulative amount. Rounding errors therefore do not accumulate, and no part ever decreases or
-//! exceeds its share.
+//! exceeds its share. From rules version 5, `grant_ratio.rs` splits the captures instead.
 
 use super::effect::{Cause, Effects, Source};
+use super::grant_ratio;
 use super::input::{self, Outcome};
 use crate::format::limits::{MAX_SHARES, RATIO_UNITS};
 use crate::format::{account_flag, Id16, ZERO_ID};
@@ -80,7 +81,7 @@ fn choose(
 }
 
 /// Returns whether a grant is blocked because the sponsor's account that funded it is suspended.
-fn is_kept(state: &State, grant: &Grant) -> bool {
+pub fn is_kept(state: &State, grant: &Grant) -> bool {
     let pool = state.accounts.get(grant.pool);
     pool.is(account_flag::SUSPENDED) && state.rules.suspension_keeps
 }
@@ -117,7 +118,7 @@ fn divide(maximum: u128, offers: &[Share]) -> Shares {
 }
 
 /// Returns the reservation for one grant's share of a hold, from the grant's account to the payee.
-fn pin_of(hold: &Hold, share: &Share) -> Pin {
+pub fn pin_of(hold: &Hold, share: &Share) -> Pin {
     Pin {
         payer: share.account,
         ..hold.into()
@@ -146,7 +147,7 @@ pub fn pin(
     state.shares.insert(shares)
 }
 
-/// Posts a capture pro rata from the payer and the hold's grants.
+/// Posts a capture from the payer and the hold's grants.
 pub fn pay(
     state: &mut State,
     effects: &mut Effects,
@@ -155,9 +156,13 @@ pub fn pay(
     source: Source,
 ) {
     let mut shares = *state.shares.get(hold.shares);
-    let maxima = shares.parts().iter().map(|share| share.maximum);
-    // The payer alone funds anything that EXTEND added above the whole.
-    let due = split(cumulative.min(shares.whole), maxima, shares.whole);
+    let due = if state.rules.grants_pay_ratio {
+        grant_ratio::cumulative_shares(state, hold, &shares, cumulative)
+    } else {
+        // The payer alone funds anything that EXTEND added above the whole.
+        let maxima = shares.parts().iter().map(|share| share.maximum);
+        split(cumulative.min(shares.whole), maxima, shares.whole)
+    };
     let own_before = hold.captured - shares.totals().1;
     let own = cumulative - due.iter().sum::<u128>();
     let step = difference(own, own_before, "payer's share of a capture decreased");

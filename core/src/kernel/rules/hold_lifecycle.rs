@@ -1,6 +1,7 @@
-//! Rules for existing holds: EXTEND, CAPTURE and RELEASE. See `reserve.rs` for RESERVE.
+//! Rules for existing holds: EXTEND, TAKE, CAPTURE and RELEASE. See `reserve.rs` for RESERVE.
 
 use super::effect::{Cause, Effects, Source};
+use super::grant_ratio::{self, Parts};
 use super::input::{
     check_credit_room, check_funds, check_not_suspended_self_payment, check_open_account,
     check_room, require, Input, Outcome,
@@ -10,9 +11,9 @@ use super::mandate::{check_covers, check_lifetime};
 use super::quote;
 use super::reserve::check_expiry;
 use super::{grant_shares, hold_overrun, pricing};
-use crate::format::records::{Capture, Extend, Release};
+use crate::format::records::{Capture, Extend, Release, Take};
 use crate::format::{flag, signed_by, Code, Head, HoldStatus, Id16, ZERO_ID};
-use crate::kernel::rows::{difference, grace_ns, sum, Hold, Slot};
+use crate::kernel::rows::{difference, grace_ns, sum, Hold, Slot, Terms};
 use crate::kernel::state::State;
 
 /// Looks up a hold whose payee must be the signer's principal.
@@ -70,7 +71,7 @@ fn check_side(
 }
 
 /// Executes EXTEND, which raises a hold's maximum or postpones its expiry.
-pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
+pub fn extend(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let is_mandated = input.is_mandated(state)?;
     let Extend {
         hold: id,
@@ -114,15 +115,18 @@ pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
     }
     let pin = Pinning::of(id, payee.id);
     let counting = check_limits(state, input, payer, additional, pin)?;
-    check_funds(payer, additional)?;
+    let increases = grant_ratio::increases(state, &hold, additional, input.t);
+    let own = additional - increases.iter().sum::<u128>();
+    check_funds(payer, own)?;
     check_room(hold.maximum, additional)?;
     check_room(payee.credits_pending, additional)?;
 
-    state.add_pending((&hold).into(), additional);
+    state.add_pending((&hold).into(), own);
     let maximum = sum(hold.maximum, additional, "hold maximum overflows u128");
     // The requested expiry is either 0 (unchanged) or not before the current one.
     let expires_at_ns = expires_at_ns.max(hold.expires_at_ns);
     state.extend_hold(slot, maximum, expires_at_ns);
+    grant_ratio::reserve_increases(state, effects, (input.index, slot), own, increases);
     let payer = state.accounts.get(hold.payer).owner;
     state.count(counting, payer, Some(id));
     if let Some(slot) = mandate {
@@ -141,6 +145,22 @@ fn quoted(state: &State, hold: &Hold, additional: u128) -> Option<Slot> {
         return None;
     }
     quote::of_terms(state, &state.terms.get(hold.terms))
+}
+
+/// Executes TAKE, with which the payee claims a hold for one call.
+pub fn take(state: &mut State, input: &Input<'_>) -> Outcome {
+    require(state.rules.holds_are_taken, Code::UnknownKind)?;
+    let Take { hold: id } = input.read()?;
+    input.check_signer(state, &signed_by::TAKE)?;
+    let slot = payees_hold(state, input, id)?;
+    let hold = state.holds.get(slot);
+    require(hold.destination == Slot::MAX, Code::HoldMode)?;
+    check_open(hold, input.t)?;
+    check_open_account(state.accounts.get(hold.payee))?;
+    require(!hold.is_taken && hold.captured == 0, Code::HoldTaken)?;
+
+    state.take_hold(slot);
+    Ok(())
 }
 
 /// Executes CAPTURE, which bills a hold up to a cumulative amount.
@@ -176,6 +196,7 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let is_same =
         cumulative == charged && crossing.is_none_or(|row| row.delivered == asked.delivered);
     if is_same && (is_late || hold.status == HoldStatus::Captured) {
+        close_expired(state, slot, HoldStatus::Captured);
         return Ok(());
     }
     if is_late {
@@ -194,27 +215,44 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     if let (Some(terms), Some(usage)) = (terms, &usage) {
         pricing::check_price(state, &hold, terms, usage, expected)?;
     }
+    let funding = fund(state, input, (&hold, terms), cumulative)?;
+
+    let card = terms.map(|terms| terms.card);
+    pay(state, effects, input, slot, funding, card);
+    if is_delivered {
+        state.set_delivered(hold.destination, asked.delivered);
+    }
+    if is_late {
+        close_expired(state, slot, HoldStatus::Captured);
+    } else if is_final {
+        end(state, effects, input, slot, HoldStatus::Captured);
+    }
+    Ok(())
+}
+
+/// Checks that a hold can be charged up to `cumulative`, and returns who pays what: also each
+/// grant's part, if the hold has expired.
+#[inline]
+fn fund(
+    state: &State,
+    input: &Input<'_>,
+    (hold, terms): (&Hold, Option<&Terms>),
+    cumulative: u128,
+) -> Result<(hold_overrun::Split, Parts), Code> {
+    let charged = hold.charged(terms);
     require(cumulative >= charged, Code::CaptureLowered)?;
     let debt_limit = terms.map_or(0, |terms| terms.debt_limit);
     let is_below = cumulative.saturating_sub(hold.maximum) <= debt_limit;
     require(is_below, Code::CaptureExceedsHold)?;
     let step = difference(cumulative, charged, "capture is below prior charges");
-    let parts = hold_overrun::split(state, &hold, step);
+    let late = grant_ratio::late_parts(state, hold, [step, cumulative], input.t);
+    let parts = hold_overrun::split(state, hold, step, late.iter().sum());
     // A hold placed under a mandate never creates a claim.
-    let may_owe = state.mandate_of(&hold) == ZERO_ID;
+    let may_owe = state.mandate_of(hold) == ZERO_ID;
     require(parts.claimed == 0 || may_owe, Code::InsufficientFunds)?;
-    hold_overrun::check_claim_cap(state, input, &hold, parts.claimed)?;
-    check_credit_room(payee, parts.posted())?;
-
-    let card = terms.map(|terms| terms.card);
-    pay(state, effects, input, slot, parts, card);
-    if is_delivered {
-        state.set_delivered(hold.destination, asked.delivered);
-    }
-    if is_final && !is_late {
-        end(state, effects, input, slot, HoldStatus::Captured);
-    }
-    Ok(())
+    hold_overrun::check_claim_cap(state, input, hold, parts.claimed)?;
+    check_credit_room(state.accounts.get(hold.payee), parts.posted())?;
+    Ok((parts, late))
 }
 
 /// Pays a capture from the hold, its grants and the payer's available funds. Any shortfall becomes
@@ -225,7 +263,7 @@ fn pay(
     effects: &mut Effects,
     input: &Input<'_>,
     slot: Slot,
-    parts: hold_overrun::Split,
+    (parts, late): (hold_overrun::Split, Parts),
     card: Option<Id16>,
 ) {
     let hold = *state.holds.get(slot);
@@ -243,9 +281,12 @@ fn pay(
         let at = (input.index, input.t);
         grant_shares::pay(state, effects, at, (&hold, captured), source);
     } else if parts.posted() > 0 {
-        let (pin, posted) = ((&hold).into(), parts.posted());
+        let (pin, posted) = ((&hold).into(), parts.posted() - parts.granted);
         state.post_pending(pin, parts.pinned);
         effects.push_from(state, Cause::Capture, input.index, pin, posted, source);
+    }
+    if parts.granted > 0 {
+        grant_ratio::pay_late(state, effects, (input.index, card), &hold, late);
     }
     if parts.pinned > 0 {
         state.set_captured(slot, captured);
@@ -278,6 +319,10 @@ pub fn release(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Input::check_crossing(state, reason != 0)?;
     input.check_signer(state, &signed_by::RELEASE)?;
     let slot = payees_hold(state, input, hold)?;
+    if state.rules.expired_holds_close && state.allows_late_capture(state.holds.get(slot)) {
+        close_expired(state, slot, HoldStatus::Released);
+        return Ok(());
+    }
     check_open(state.holds.get(slot), input.t)?;
 
     end(state, effects, input, slot, HoldStatus::Released);
@@ -291,6 +336,13 @@ fn check_open(hold: &Hold, t: u64) -> Outcome {
         HoldStatus::Captured | HoldStatus::Released => Err(Code::HoldEnded),
         HoldStatus::Expired => Err(Code::HoldExpired),
         HoldStatus::Open => require(hold.expires_at_ns > t, Code::HoldExpired),
+    }
+}
+
+/// From rules version 5, closes a hold if it has expired.
+fn close_expired(state: &mut State, slot: Slot, status: HoldStatus) {
+    if state.rules.expired_holds_close && state.holds.get(slot).status == HoldStatus::Expired {
+        state.end_grace(slot, status);
     }
 }
 

@@ -18,6 +18,8 @@ use crate::kernel::state::State;
 pub struct Split {
     /// The part paid from the hold's reserved funds.
     pub pinned: u128,
+    /// The part of a late capture that the hold's grants pay.
+    pub granted: u128,
     /// The part paid from the payer's available balance.
     pub available: u128,
     /// The unpaid part, which becomes a claim.
@@ -26,24 +28,35 @@ pub struct Split {
 
 impl Split {
     pub fn posted(&self) -> u128 {
-        sum(self.pinned, self.available, "capture amount overflows u128")
+        let others = sum(
+            self.granted,
+            self.available,
+            "capture amount overflows u128",
+        );
+        sum(self.pinned, others, "capture amount overflows u128")
     }
 }
 
 /// Funds `amount` from the hold, then from the available balance, then as a claim.
 ///
-/// The available balance of a frozen or closed account is not used.
-pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
+/// `granted` is the part of a late capture that grants pay. The available balance of a frozen or
+/// closed account is not used.
+pub fn split(state: &State, hold: &Hold, amount: u128, granted: u128) -> Split {
     let rest = if hold.status == HoldStatus::Open {
         hold.rest()
     } else {
         0
     };
     let pinned = amount.min(rest);
-    let beyond = difference(amount, pinned, "hold pays more than the requested amount");
+    let beyond = difference(
+        amount - pinned,
+        granted,
+        "grants pay more than the requested amount",
+    );
     if beyond == 0 {
         return Split {
             pinned,
+            granted,
             available: 0,
             claimed: 0,
         };
@@ -57,6 +70,7 @@ pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
     };
     Split {
         pinned,
+        granted,
         available,
         claimed: difference(
             beyond,
@@ -79,7 +93,7 @@ pub fn check_claim_cap(state: &State, input: &Input<'_>, hold: &Hold, claimed: u
 /// cover.
 pub fn charge_beyond(state: &mut State, hold: &Hold, parts: Split) {
     let charged = sum(
-        parts.available,
+        parts.posted() - parts.pinned,
         parts.claimed,
         "capture amount overflows u128",
     );

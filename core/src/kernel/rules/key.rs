@@ -1,19 +1,20 @@
-//! The rule for KEY, which adds, revokes or rotates a key.
+//! The rule for KEY, which adds, revokes, rotates or renews a key.
 
 use super::input::{require, Input, Outcome};
-use super::key_pruning::room_for_key;
+use super::key_pruning::{check_active_keys, room_for_key};
 use super::proposal::agree;
 use crate::format::{records, signed_by, Code, Id16, Key32, KeyOperation, Scope};
 use crate::kernel::rows::{Key, Slot};
 use crate::kernel::state::State;
 
-/// Executes KEY, which adds, revokes or rotates a key.
+/// Executes KEY, which adds, revokes, rotates or renews a key.
 pub fn key(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked: records::Key = input.read()?;
     match asked.operation.ok_or(Code::BadField)? {
         KeyOperation::Add => add(state, input, &asked),
         KeyOperation::Revoke => revoke(state, input, &asked),
         KeyOperation::Rotate => rotate(state, input, &asked),
+        KeyOperation::Renew => renew(state, input, &asked),
     }
 }
 
@@ -45,6 +46,7 @@ fn new_key(input: &Input<'_>, key: Key32, scope: Scope, until_ns: u64) -> Key {
         principal: input.principal,
         scope,
         revoked: false,
+        is_confined: false,
         registered_at: input.sequence,
         until_ns,
         revoked_at: 0,
@@ -199,5 +201,36 @@ fn rotate(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome
     if replaced.until_ns == 0 || until_ns < replaced.until_ns {
         replaced.until_ns = until_ns;
     }
+    Ok(())
+}
+
+/// Postpones the expiry of a key, which may already have expired.
+fn renew(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome {
+    require(
+        state.rules.keys_are_renewed && asked.scope == 0,
+        Code::BadField,
+    )?;
+    require(asked.possession == [0; 64], Code::ReservedNonzero)?;
+    input.check_signer(state, &signed_by::KEY_RENEW)?;
+    let principal = decided_for(state, input, asked.principal)?;
+    let slot = state.keys.find(asked.key).ok_or(Code::KeyNotFound)?;
+    let row = *state.keys.get(slot);
+    require(row.principal == principal, Code::KeyNotFound)?;
+    let was_replaced = state.newer_keys(slot).next().is_some();
+    require(!row.revoked && !was_replaced, Code::KeyState)?;
+    let is_postponed = row.until_ns != 0 && row.until_ns <= asked.until_ns;
+    require(
+        is_postponed && asked.until_ns > input.t,
+        Code::ExpiryInvalid,
+    )?;
+    if !row.is_active(input.t) {
+        check_active_keys(state, input, principal)?;
+    }
+    let is_operator = state.keys.get(input.key).scope == Scope::Operate;
+    if is_operator && !agree(state, input)? {
+        return Ok(());
+    }
+
+    state.key_mut(slot).until_ns = asked.until_ns;
     Ok(())
 }

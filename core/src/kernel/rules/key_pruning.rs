@@ -13,6 +13,17 @@ pub fn check_cap(state: &State, input: &Input<'_>, principal: Slot) -> Outcome {
     require(keys < input.genesis.cap_keys as usize, Code::CapExceeded)
 }
 
+/// Checks that a principal may have one more active key.
+pub fn check_active_keys(state: &State, input: &Input<'_>, principal: Slot) -> Outcome {
+    let (count, cap) = (state.key_count(principal), input.genesis.cap_keys as usize);
+    if count < cap {
+        return Ok(());
+    }
+    let keys = state.principals.get(principal).keys.iter();
+    let ended = keys.filter(|slot| !state.keys.get(**slot).is_active(input.t));
+    require(count - ended.count() < cap, Code::CapExceeded)
+}
+
 /// Checks that a principal may add a key. Returns an old key to prune, if needed.
 ///
 /// At most one key is pruned, which bounds the cost of a record. From rules version 2, ended keys
@@ -30,12 +41,10 @@ pub fn room_for_key(
         require(count < cap, Code::CapExceeded)?;
         return Ok(None);
     }
-    let keys = &state.principals.get(principal).keys;
-    if is_by_owner && count >= cap {
-        let is_ended = |slot: &&Slot| !state.keys.get(**slot).is_active(input.t);
-        let ended = keys.iter().filter(is_ended).count();
-        require(count - ended < cap, Code::CapExceeded)?;
+    if is_by_owner {
+        check_active_keys(state, input, principal)?;
     }
+    let keys = &state.principals.get(principal).keys;
     let factor = ENDED_KEYS_FACTOR - usize::from(!is_by_owner);
     let (cap_of_all, cap_of_line) = (
         cap.saturating_mul(factor),

@@ -8,7 +8,7 @@ use crate::format::{
     Scope, ZERO_ID,
 };
 use crate::kernel::rows::limit::{transitions_of, zone_id, TRANSITION_BYTES};
-use crate::kernel::rows::{Limit, LimitKey, Zone};
+use crate::kernel::rows::{broken, Limit, LimitKey, Zone};
 use crate::kernel::state::State;
 
 struct Asked {
@@ -57,14 +57,37 @@ pub fn limit(state: &mut State, input: &Input<'_>) -> Outcome {
         }
         return Ok(());
     }
-    let row = match old {
+    let is_of_key = asked.target == LimitTarget::Key;
+    let adds_unit = is_of_key && input.is_spend(state) && state.is_shut_out(subject, asked.unit);
+    require(!adds_unit, Code::LimitWidened)?;
+    let row = build_row(state, input, (&asked, &key), old)?;
+    let count = state.principals.get(input.principal).limit_count;
+    require(old.is_some() || count < MAX_LIMITS, Code::CapExceeded)?;
+
+    state.put_limit(key, Some(row));
+    if is_of_key && state.rules.limits_confine_keys {
+        let first = state.keys.find(subject);
+        let first = first.unwrap_or_else(|| broken("limited key not found"));
+        state.key_mut(first).is_confined = true;
+    }
+    Ok(())
+}
+
+/// Builds a limit's new row, keeping the usage of an existing limit.
+fn build_row(
+    state: &State,
+    input: &Input<'_>,
+    (asked, key): (&Asked, &LimitKey),
+    old: Option<Limit>,
+) -> Result<Limit, Code> {
+    Ok(match old {
         Some(old) => {
             let changed = Limit {
                 amount: asked.amount,
                 zone: asked.zone,
                 ..old
             };
-            state.current_window(&key, changed, input.t)?
+            state.current_window(key, changed, input.t)?
         }
         None => Limit {
             owner: input.principal,
@@ -75,12 +98,7 @@ pub fn limit(state: &mut State, input: &Input<'_>) -> Outcome {
             ends_at_ns: state.end_of_window(key.window, asked.zone, input.t)?,
             marked: 0,
         },
-    };
-    let count = state.principals.get(input.principal).limit_count;
-    require(old.is_some() || count < MAX_LIMITS, Code::CapExceeded)?;
-
-    state.put_limit(key, Some(row));
-    Ok(())
+    })
 }
 
 fn parse(input: &Input<'_>) -> Result<Asked, Code> {

@@ -10,9 +10,9 @@ use crate::format::limits::MAX_MARKS;
 use crate::format::{Code, Id16, Key32, LimitTarget, LimitWindow, Scope, ZERO_ID};
 use crate::kernel::rows::limit::pair;
 use crate::kernel::rows::{sum, Account, Limit, LimitKey, Mark, Slot};
+use crate::kernel::state::limits::WINDOWS;
 use crate::kernel::state::State;
 
-const WINDOWS: [LimitWindow; 3] = [LimitWindow::Day, LimitWindow::Month, LimitWindow::Total];
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The limits that a payment counts against, each with the amount to add.
@@ -121,6 +121,11 @@ fn check_each(
         return Ok(counting);
     }
     for &(key, above) in keys {
+        let begins_chain = key.target == LimitTarget::Key && key.window == WINDOWS[0];
+        if begins_chain && state.is_shut_out(key.subject, key.unit) {
+            input.detail.set(key.target as u32 | above << 6); // without a window
+            return Err(Code::LimitExceeded);
+        }
         let Some(limit) = state.limits.get(&key) else {
             continue;
         };

@@ -11,7 +11,7 @@ use super::limit_usage::check_limits;
 use super::mandate::{check_covers, check_permits, parties, Parties};
 use super::pricing::{self, Agreed, Prices, Usage};
 use super::quote::{self, Offer};
-use crate::format::{id16_at, records, signed_by, Code, Group, Head, Id16, Scopes, ZERO_ID};
+use crate::format::{flag, id16_at, records, signed_by, Code, Group, Head, Id16, Scopes, ZERO_ID};
 use crate::kernel::rows::{difference, Account, Pin, Quote, Shares};
 use crate::kernel::state::State;
 
@@ -46,6 +46,11 @@ impl Metered {
 pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = records::Meter::of(input.record);
     let (payer_id, payee_id, amount) = (asked.payer_account, asked.payee_account, asked.amount);
+    let is_dated = input.record.flags() & flag::DATED != 0;
+    require(
+        !is_dated || state.rules.meters_are_dated,
+        Code::UnknownFlags,
+    )?;
     let metered = parse(input, asked.by_quote)?;
     require(asked.source.is_some(), Code::BadField)?;
     input.check_reference_shape()?;
@@ -53,6 +58,7 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     require(payer_id != payee_id, Code::SelfTransfer)?;
     input.check_signer(state, metered.signers())?;
     input.check_reference(state, GROUP)?;
+    let priced_at_ns = time_of_prices(state, input, is_dated.then_some(asked.occurred_at_ns))?;
     let Parties {
         payer: payer_slot,
         payee: payee_slot,
@@ -71,9 +77,15 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     check_usable(payee)?;
     check_between(state, payer, payee)?;
     let agreed = Agreed {
-        prices: in_force(state, quote.as_ref(), metered.card, payee, input.t)?,
+        prices: in_force(
+            state,
+            quote.as_ref(),
+            metered.card,
+            payee,
+            [input.t, priced_at_ns],
+        )?,
         model: metered.model,
-        at_ns: input.t,
+        at_ns: priced_at_ns,
     };
     pricing::check_amount(state, &agreed, &metered.usage, amount)?;
     if let Some(mandate) = given {
@@ -110,6 +122,21 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     state.count(counting, input.principal, None);
     input.remember_reference(state, GROUP);
     Ok(())
+}
+
+/// Returns the time whose prices apply: `used_ns` for a DATED record.
+///
+/// That time may be only so old that its rate card, and the idempotency key of an earlier charge
+/// for it, are certainly retained.
+fn time_of_prices(state: &State, input: &Input<'_>, used_ns: Option<u64>) -> Result<u64, Code> {
+    let Some(used_ns) = used_ns else {
+        return Ok(input.t);
+    };
+    let age_ns = input.t.checked_sub(used_ns).ok_or(Code::UsageTooEarly)?;
+    let keys_ns = state.remembering(input.genesis).window_ns;
+    let max_age_ns = input.genesis.hold_max_lifetime_ns.min(keys_ns);
+    require(age_ns <= max_age_ns, Code::UsageTooOld)?;
+    Ok(used_ns)
 }
 
 /// Posts the payer's part and each grant's share, and records their effects.
@@ -164,19 +191,20 @@ fn parse(input: &Input<'_>, by_quote: u8) -> Result<Metered, Code> {
     })
 }
 
-/// Returns the prices of the quote or rate card, which must be in effect at `t`.
+/// Returns the prices of the quote, which must be valid at `t`, or of the rate card, which must be
+/// in effect at `priced_at_ns`.
 fn in_force<'a>(
     state: &'a State,
     quote: Option<&'a Quote>,
     card: Id16,
     payee: &Account,
-    t: u64,
+    [t, priced_at_ns]: [u64; 2],
 ) -> Result<Prices<'a>, Code> {
     if let Some(quote) = quote {
         quote::check_in_force(quote, payee, t)?;
         return Ok(Prices::Quote(quote));
     }
     let card = pricing::published_card(state, card)?;
-    pricing::check_in_force(card, payee, t)?;
+    pricing::check_in_force(card, payee, priced_at_ns)?;
     Ok(Prices::Card(card))
 }

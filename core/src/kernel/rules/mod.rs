@@ -14,7 +14,8 @@ pub mod envelope;
 pub mod exchange;
 pub mod expiry_sweep;
 pub mod grant;
-pub mod grant_shares;
+pub mod grant_ratio;
+mod grant_shares;
 pub mod hold_lifecycle;
 pub mod hold_overrun;
 #[cfg(test)]

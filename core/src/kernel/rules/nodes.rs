@@ -272,6 +272,7 @@ fn put(state: &mut State, input: &Input<'_>, row: NodeRow) {
                 principal,
                 scope: Scope::Node,
                 revoked: false,
+                is_confined: false,
                 registered_at: input.sequence,
                 until_ns: 0,
                 revoked_at: 0,

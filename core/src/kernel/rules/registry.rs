@@ -46,6 +46,7 @@ pub fn principal(state: &mut State, input: &Input<'_>) -> Outcome {
         principal,
         scope,
         revoked: false,
+        is_confined: false,
         registered_at: input.sequence,
         until_ns: 0,
         revoked_at: 0,

@@ -245,6 +245,7 @@ fn open_hold(
         captured: 0,
         expires_at_ns: asked.expires_at_ns,
         status: HoldStatus::Open,
+        is_taken: false,
         ended_at_ns: 0,
         created_at_ns: input.t,
         terms: terms.unwrap_or(Slot::MAX),

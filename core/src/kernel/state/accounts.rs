@@ -31,6 +31,7 @@ impl State {
                 principal,
                 scope,
                 revoked: false,
+                is_confined: false,
                 registered_at: 0,
                 until_ns: 0,
                 revoked_at: 0,

@@ -165,7 +165,7 @@ impl State {
         for hold in with_shares() {
             let shares = self.shares.get(hold.shares);
             problem(
-                shares.hold == hold.id && are_in_proportion(hold, shares),
+                shares.hold == hold.id && self.are_consistent(hold, shares),
                 "hold's shares are inconsistent with its amounts",
             );
             if hold.status == HoldStatus::Open && are_whole {
@@ -214,18 +214,24 @@ impl State {
                 && is_earmarked(self, &unrelated, payee.owner, agreed)
         })
     }
-}
 
-/// Returns whether each share has paid exactly its pro-rata part of the captured amount.
-fn are_in_proportion(hold: &Hold, shares: &Shares) -> bool {
-    let maxima = || shares.parts().iter().map(|share| share.maximum);
-    let total = maxima().try_fold(0_u128, u128::checked_add);
-    if shares.whole > hold.maximum || total.is_none_or(|total| total > shares.whole) {
-        return false;
+    /// Returns whether no funding source has paid more than it reserved. Before rules version 5,
+    /// each share has paid exactly its pro-rata part of the captured amount.
+    fn are_consistent(&self, hold: &Hold, shares: &Shares) -> bool {
+        let maxima = || shares.parts().iter().map(|share| share.maximum);
+        let total = maxima().try_fold(0_u128, u128::checked_add);
+        if shares.whole > hold.maximum || total.is_none_or(|total| total > shares.whole) {
+            return false;
+        }
+        if self.rules.grants_pay_ratio {
+            let (reserved, paid) = shares.totals();
+            let own = hold.captured.checked_sub(paid);
+            return own.is_some_and(|own| own <= hold.maximum - reserved);
+        }
+        let due = split(hold.captured.min(shares.whole), maxima(), shares.whole);
+        let paid = shares.parts().iter().map(|share| share.paid);
+        paid.eq(due.into_iter().take(shares.count))
     }
-    let due = split(hold.captured.min(shares.whole), maxima(), shares.whole);
-    let paid = shares.parts().iter().map(|share| share.paid);
-    paid.eq(due.into_iter().take(shares.count))
 }
 
 /// Returns whether a grant's restrictions allow this provider, model and regions.
@@ -261,7 +267,8 @@ pub fn is_earmarked(
         || regions.peek().is_some() && regions.all(|region| is_listed(earmarks.regions, region))
 }
 
-fn are_related(state: &State, grant: &Grant, provider: Id16) -> bool {
+/// Returns whether a grant's registrar has declared its grantee and a provider related.
+pub fn are_related(state: &State, grant: &Grant, provider: Id16) -> bool {
     if grant.registrar == ZERO_ID {
         return false;
     }

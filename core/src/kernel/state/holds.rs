@@ -81,6 +81,12 @@ impl State {
         self.reduce_held_usage(hold.id, hold.payer, hold.rest());
     }
 
+    pub fn take_hold(&mut self, slot: Slot) {
+        let hold = self.holds.get_mut(slot);
+        self.journal.note(|| Undo::HoldChanged(slot, *hold));
+        hold.is_taken = true;
+    }
+
     /// Ends an open hold. The caller updates the balances.
     pub fn end_hold(&mut self, slot: Slot, status: HoldStatus, t: u64) {
         let hold = self.holds.get_mut(slot);
@@ -107,9 +113,24 @@ impl State {
     pub fn begin_grace(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
         self.reduce_held_usage(hold.id, hold.payer, 0);
+        self.schedule_end_of_grace(slot);
+    }
+
+    /// Schedules the release of what an expired hold counts against spending limits, if anything.
+    pub fn schedule_end_of_grace(&mut self, slot: Slot) {
+        let hold = *self.holds.get(slot);
         if self.is_marked(&hold) {
             self.in_grace.insert(hold.expires_at_ns, hold.id, slot);
         }
+    }
+
+    /// Closes an expired hold, and returns what it has not charged to its limits and its mandate.
+    pub fn end_grace(&mut self, slot: Slot, status: HoldStatus) {
+        // Noted first, so that a rollback has restored the marks when it reaches this entry.
+        self.journal.note(|| Undo::GraceEnded(slot));
+        self.release_uncharged_usage(slot);
+        self.release_mandate_usage(slot);
+        self.holds.get_mut(slot).status = status;
     }
 
     /// Subtracts the uncharged part of an ended hold from the usage of its spending limits.

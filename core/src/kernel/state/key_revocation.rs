@@ -3,10 +3,8 @@
 use super::tables::State;
 use super::undo_journal::Undo;
 use crate::format::limits::KEY_MEMORY_NS;
-use crate::format::{id16_at, Id16, Key32, LimitTarget, LimitWindow, ZERO_ID};
-use crate::kernel::rows::{broken, Key, LimitKey, Slot};
-
-const WINDOWS: [LimitWindow; 3] = [LimitWindow::Day, LimitWindow::Month, LimitWindow::Total];
+use crate::format::{id16_at, Id16, Key32};
+use crate::kernel::rows::{broken, Key, Slot};
 
 /// Returns the last 16 bytes of a key, which are kept after the key is pruned.
 pub fn half_of(key: &Key32) -> Id16 {
@@ -80,7 +78,7 @@ impl State {
     /// Prunes a key and its limits, keeping a fingerprint so that it cannot be reused.
     pub fn forget_key(&mut self, slot: Slot) {
         let key = *self.keys.get(slot);
-        for limit in self.limits_of_key(&key) {
+        for limit in self.limits_of_key(key.key).collect::<Vec<_>>() {
             self.put_limit(limit, None);
         }
         let keys = &mut self.principals.get_mut(key.principal).keys;
@@ -97,27 +95,5 @@ impl State {
         self.forgotten_keys.remove(&half_of(&key.key));
         let slot = self.keys.insert(key);
         self.principals.get_mut(key.principal).keys.insert(at, slot);
-    }
-
-    fn limits_of_key(&self, key: &Key) -> Vec<LimitKey> {
-        if self.principals.get(key.principal).limit_count == 0 {
-            return Vec::new();
-        }
-        let firsts = WINDOWS.map(|window| LimitKey {
-            target: LimitTarget::Key,
-            window,
-            subject: key.key,
-            unit: ZERO_ID,
-        });
-        let of_window = |first: LimitKey| {
-            let rows = self.limits.range(first..).map(|(limit, _)| *limit);
-            rows.take_while(move |limit| {
-                LimitKey {
-                    unit: ZERO_ID,
-                    ..*limit
-                } == first
-            })
-        };
-        firsts.into_iter().flat_map(of_window).collect()
     }
 }

@@ -5,8 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::tables::State;
 use super::undo_journal::Undo;
-use crate::format::{ChannelStatus, HoldStatus, Id16, LimitTarget, LimitWindow, ZERO_ID};
+use crate::format::{ChannelStatus, HoldStatus, Id16, Key32, LimitTarget, LimitWindow, ZERO_ID};
 use crate::kernel::rows::{difference, Limit, LimitKey, Mark, Slot, Zone};
+
+/// The windows that a limit on a key, an account or a principal can have.
+pub const WINDOWS: [LimitWindow; 3] = [LimitWindow::Day, LimitWindow::Month, LimitWindow::Total];
 
 impl State {
     /// Inserts, replaces or removes a limit, with an undo entry.
@@ -68,6 +71,41 @@ impl State {
             limit.marked = others.saturating_add(counted(row));
         }
         old
+    }
+
+    /// Returns whether a confined key has limits, but none in `unit`. `first` is the first key of
+    /// its rotation chain.
+    pub fn is_shut_out(&self, first: Key32, unit: Id16) -> bool {
+        let is_limited = |window| {
+            self.limits.contains_key(&LimitKey {
+                target: LimitTarget::Key,
+                window,
+                subject: first,
+                unit,
+            })
+        };
+        self.keys.find_row(first).is_some_and(|key| key.is_confined)
+            && !WINDOWS.into_iter().any(is_limited)
+            && self.limits_of_key(first).next().is_some()
+    }
+
+    /// Returns the limits on the rotation chain whose first key is `subject`.
+    pub fn limits_of_key(&self, subject: Key32) -> impl Iterator<Item = LimitKey> + '_ {
+        let firsts = WINDOWS.map(|window| LimitKey {
+            target: LimitTarget::Key,
+            window,
+            subject,
+            unit: ZERO_ID,
+        });
+        firsts.into_iter().flat_map(|first| {
+            let rows = self.limits.range(first..).map(|(limit, _)| *limit);
+            rows.take_while(move |limit| {
+                LimitKey {
+                    unit: ZERO_ID,
+                    ..*limit
+                } == first
+            })
+        })
     }
 
     /// Inserts or replaces a time zone, with an undo entry.

@@ -83,6 +83,7 @@ impl State {
                 principal,
                 scope: Scope::Owner,
                 revoked: false,
+                is_confined: false,
                 registered_at: sequence,
                 until_ns: 0,
                 revoked_at: 0,

@@ -32,6 +32,10 @@ impl State {
                 self.remove_hold(slot);
             }
             Undo::HoldChanged(slot, old) => self.undo_hold_change(slot, old),
+            Undo::GraceEnded(slot) => {
+                self.holds.get_mut(slot).status = HoldStatus::Expired;
+                self.schedule_end_of_grace(slot);
+            }
             Undo::Delivered(slot) => self.destinations.get_mut(slot).delivered = 0,
             Undo::ChannelInserted(slot) => {
                 self.leave_channel(slot);

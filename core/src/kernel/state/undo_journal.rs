@@ -24,6 +24,8 @@ pub enum Undo {
     AccountChanged(Slot, Account),
     HoldInserted(Slot),
     HoldChanged(Slot, Hold),
+    /// An expired hold whose grace period was ended early.
+    GraceEnded(Slot),
     Delivered(Slot),
     ChannelInserted(Slot),
     ChannelChanged(Slot, Channel),
