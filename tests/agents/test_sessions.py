@@ -188,10 +188,8 @@ def test_each_difference_from_a_direct_session_has_a_reason(shop, sale):
     compare_with_direct_session(shop, sale, sale.work)
 
 
+@pytest.mark.parametrize("sale", [ClaudeCode], indirect=True)
 def test_claude_code_runs_a_command_in_its_interactive_default_mode(shop, sale):
-    if sale.kind is not ClaudeCode:
-        pytest.skip("Only Claude Code has the server check its commands.")
-
     def has_result():
         return any("notches: 42" in json.dumps(each.body) for each in sale.vendor.calls)
 
