@@ -24,13 +24,13 @@ from typing import Final
 
 from tests.differential import authority_issuers as issuers
 from tests.differential import authority_metering as made
+from tests.differential import authority_records as records
 from tests.differential.authority_world import Parties
 from tests.differential.book import SECOND_NS
-from tests.differential.builders import raw, raw_grants, raw_proposals, raw_quotes, raw_recovery
+from tests.differential.builders import raw, raw_grants, raw_proposals, raw_recovery
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import LedgerId, PublicKey, joined_operator_principal
-from tallystick_ledger.records import Kind, PrincipalType, Scope
+from tallystick_ledger.records import Kind, Scope
 from tallystick_ledger.records.kinds import OPERATORS_SCOPES
 
 PAYER, PAYEE, ISSUER, STRANGER = "payer", "payee", "issuer", "stranger"
@@ -78,76 +78,6 @@ def scopes(*named: Scope) -> frozenset[Scope]:
     return frozenset(named)
 
 
-def _adds(scope: Scope) -> Callable[[Parties], bytes]:
-    """Builds a KEY that adds a key for the payer or the operator."""
-
-    def make(w: Parties) -> bytes:
-        owner = w.book.operator if scope in OPERATORS_SCOPES else w.payer
-        return raw.key(raw.ADD, w.book.fresh_key(), owner.principal, scope=scope)
-
-    return make
-
-
-def _operator(w: Parties) -> bytes:
-    """Adds an operator that leaves immediately, since there may be at most 16."""
-    book = w.book
-    key = book.fresh_key()
-    principal = joined_operator_principal(LedgerId(book.genesis.ledger_id), PublicKey(key))
-    return raw.principal(principal, key, PrincipalType.OPERATOR)
-
-
-def _renewal(world, owner, scope) -> bytes:
-    until_ns = world.book.now_ns + 10**15
-    key = world.book.add_key(owner, scope, until_ns)
-    return raw.key(raw.RENEW, key, owner.principal, until_ns=until_ns + 1)
-
-
-def _recover(w: Parties) -> bytes:
-    """Uses a fresh key, because the veto that clears the way for the next recovery revokes it."""
-    w.end_recovery()
-    w.signer.use_new_key()
-    return raw_recovery.recover(w.book.fresh_key(), w.payer.principal)
-
-
-def _account(operation: int) -> Callable[[Parties], bytes]:
-    """Builds an ACCOUNT for another of the payer's accounts, in the state the operation needs."""
-
-    def make(w: Parties) -> bytes:
-        account = w.book.account(w.payer)
-        if operation == raw.UNFREEZE:
-            w.book.ok(w.payer.key, raw.account(raw.FREEZE, account_id=account))
-        return raw.account(operation, account_id=account)
-
-    return make
-
-
-def _reserve(w: Parties) -> bytes:
-    until_ns = w.book.now_ns + 60 * SECOND_NS
-    return raw.reserve(w.payer.account, w.payee.account, 1, until_ns)
-
-
-def _reserve_quoted(w: Parties) -> bytes:
-    quote, content = w.quote()
-    return raw_quotes.quoted(_reserve(w), raw.terms(quote, w.names().model), content)
-
-
-def _limit(target: int, window: int) -> Callable[[Parties], bytes]:
-    """Builds a LIMIT that these tests never reach."""
-
-    def make(w: Parties) -> bytes:
-        first = w.payer.principal if target == raw.OF_PRINCIPAL else w.payer.account
-        second = w.payee.account if target == raw.OF_PAYEE else bytes(16)
-        return raw.limit(target, window, first + second, w.book.usd, 10**9)
-
-    return make
-
-
-def _channel(w: Parties) -> bytes:
-    return raw.channel(
-        w.payer.account, w.payee.account, 1, w.channel_key.public_key, 10 * SECOND_NS
-    )
-
-
 ROWS: Final = (
     Row(
         "PRINCIPAL",
@@ -161,7 +91,7 @@ ROWS: Final = (
     Row(
         "PRINCIPAL of type operator",
         Kind.PRINCIPAL,
-        _operator,
+        records.operator,
         scopes(OPERATE),
         only(OPERATOR, Code.SCOPE_DENIED),
     ),
@@ -169,7 +99,7 @@ ROWS: Final = (
         Row(
             f"KEY ADD {scope.name}",
             Kind.KEY,
-            _adds(scope),
+            records.adds(scope),
             scopes(OPERATE if scope in OPERATORS_SCOPES else OWNER),
             only(OPERATOR if scope in OPERATORS_SCOPES else PAYER, Code.PRINCIPAL_MISMATCH),
         )
@@ -207,21 +137,21 @@ ROWS: Final = (
     Row(
         "KEY RENEW",
         Kind.KEY,
-        lambda w: _renewal(w, w.payer, raw.SPEND),
+        lambda w: records.renewal(w, w.payer, raw.SPEND),
         scopes(OWNER, OPERATE),
         only(PAYER, Code.PRINCIPAL_MISMATCH),
     ),
     Row(
         "KEY RENEW of an AUDIT key",
         Kind.KEY,
-        lambda w: _renewal(w, w.book.operator, raw.AUDIT),
+        lambda w: records.renewal(w, w.book.operator, raw.AUDIT),
         scopes(OWNER, OPERATE),
         only(OPERATOR, Code.PRINCIPAL_MISMATCH),
     ),
     Row(
         "RECOVER",
         Kind.RECOVER,
-        _recover,
+        records.recover,
         scopes(Scope.RECOVERY),
         only(PAYER, Code.PRINCIPAL_MISMATCH),
     ),
@@ -244,7 +174,7 @@ ROWS: Final = (
         Row(
             f"ACCOUNT {name}",
             Kind.ACCOUNT,
-            _account(operation),
+            records.account(operation),
             scopes(OWNER),
             only(PAYER, Code.ACCOUNT_NOT_FOUND),
         )
@@ -303,7 +233,13 @@ ROWS: Final = (
         scopes(OWNER, SPEND),
         only(PAYER, Code.DEBIT_NOT_FOUND),
     ),
-    Row("RESERVE", Kind.RESERVE, _reserve, scopes(OWNER, SPEND), only(PAYER, Code.DEBIT_NOT_FOUND)),
+    Row(
+        "RESERVE",
+        Kind.RESERVE,
+        records.reserve,
+        scopes(OWNER, SPEND),
+        only(PAYER, Code.DEBIT_NOT_FOUND),
+    ),
     Row(
         "EXTEND",
         Kind.EXTEND,
@@ -343,7 +279,7 @@ ROWS: Final = (
     Row(
         "RESERVE under a quote",
         Kind.RESERVE,
-        _reserve_quoted,
+        records.reserve_quoted,
         scopes(OWNER, SPEND),
         only(PAYER, Code.DEBIT_NOT_FOUND),
     ),
@@ -383,7 +319,13 @@ ROWS: Final = (
         scopes(OWNER, METER),
         sides(Code.NOT_PAYEE, Code.OK, Code.CLAIM_NOT_FOUND),
     ),
-    Row("CHANNEL", Kind.CHANNEL, _channel, scopes(OWNER, SPEND), only(PAYER, Code.DEBIT_NOT_FOUND)),
+    Row(
+        "CHANNEL",
+        Kind.CHANNEL,
+        records.channel,
+        scopes(OWNER, SPEND),
+        only(PAYER, Code.DEBIT_NOT_FOUND),
+    ),
     Row(
         "TOP_UP",
         Kind.TOP_UP,
@@ -488,7 +430,7 @@ ROWS: Final = (
         Row(
             f"LIMIT {name}",
             Kind.LIMIT,
-            _limit(target, window),
+            records.limit(target, window),
             scopes(OWNER),
             only(PAYER, other),
         )

@@ -5,20 +5,6 @@ from typing import Final
 import pytest
 import tallystick_core
 from tests.differential.book import MakeEngine
-from tests.differential.builders import raw
-from tests.differential.builders.raw_proposals import (
-    AUTHORITY,
-    CEILING,
-    ISSUER,
-    MEMBERS,
-    NODE_KIND,
-    QUORUM,
-    REFERENCE_WINDOW,
-    SUCCESSION,
-    SUSPEND_KIND,
-    UPGRADE,
-    WITHDRAW,
-)
 from tests.differential.vector_files import DIRECTORY, load
 from tests.vectors import execution_cases, execution_story
 
@@ -26,6 +12,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import validation
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
+from tallystick_ledger.records import Kind
 
 SIGNED_FILES: Final = (
     "execution.json",
@@ -159,61 +146,4 @@ def test_vectors_cover_every_result_code_and_record_kind() -> None:
                     done.add(int.from_bytes(data[start : start + 2], "little"))
                 index += 1
             at += 256 + 128 * count
-    assert done == {
-        UPGRADE,
-        SUSPEND_KIND,
-        REFERENCE_WINDOW,
-        NODE_KIND,
-        MEMBERS,
-        QUORUM,
-        AUTHORITY,
-        CEILING,
-        SUCCESSION,
-        ISSUER,
-        WITHDRAW,
-        raw.TAKE,
-        raw.PRINCIPAL,
-        raw.KEY,
-        raw.NAME,
-        raw.ACCOUNT,
-        raw.UNIT,
-        raw.ISSUE,
-        raw.BURN,
-        raw.CREDIT_LIMIT,
-        raw.TRANSFER,
-        raw.RESERVE,
-        raw.EXTEND,
-        raw.CAPTURE,
-        raw.RELEASE,
-        raw.METER,
-        raw.MANDATE,
-        raw.MANDATE_END,
-        raw.PAY_CLAIM,
-        raw.CHANNEL,
-        raw.TOP_UP,
-        raw.VOUCHER,
-        raw.CHANNEL_CLOSE,
-        raw.CARD,
-        raw.PRICE,
-        raw.CARD_PUBLISH,
-        raw.LIMIT,
-        raw.ZONE,
-        raw.DELEGATE,
-        raw.KILL,
-        raw.RECOVER,
-        raw.VETO,
-        raw.REFUND,
-        raw.DISPUTE,
-        raw.DISPUTE_ANSWER,
-        raw.REPRICE,
-        raw.LIST,
-        raw.GRANT,
-        raw.CLAW_BACK,
-        raw.RELATION,
-        raw.TICK,
-        raw.JOIN,
-        raw.WINDOW_CLOSE,
-        raw.SETTLE,
-        raw.FAIL,
-        raw.CONT,
-    }
+    assert done == set(Kind)

@@ -445,11 +445,7 @@ def random_record(draft: Draft) -> bytes:
     decides = draft.signer.scope is Scope.OPERATE and world.state.rules.operators_agree
     if decides and world.chance(0.5):
         return order(draft)
-    if world.state.rules.holds_are_taken and world.chance(0.3):
-        record = fifth.record(draft)
-        return spoiled(draft, record) if world.odd(0.09) else record
-    if world.state.rules.issuers_are_bounded and world.chance(0.15):
-        record = of_owner(draft) if draft.signer.scope is Scope.OWNER else order(draft)
+    if record := _of_a_recent_version(draft):
         return spoiled(draft, record) if world.odd(0.09) else record
     if (
         world.state.rules.keys_are_forgotten
@@ -473,6 +469,15 @@ def random_record(draft: Draft) -> bytes:
     if world.state.rules.holds_cross and writer in (reserve, capture, release):
         record = crossing(draft, record)
     return spoiled(draft, record) if world.odd(0.09) else record
+
+
+def _of_a_recent_version(draft: Draft) -> bytes | None:
+    world = draft.world
+    if world.state.rules.holds_are_taken and world.chance(0.3):
+        return fifth.record(draft)
+    if world.state.rules.issuers_are_bounded and world.chance(0.15):
+        return of_owner(draft) if draft.signer.scope is Scope.OWNER else order(draft)
+    return None
 
 
 def _empty_account(draft: Draft) -> AccountRow | None:

@@ -274,7 +274,7 @@ ROWS: Final[list[tuple[Row, int, list[int]]]] = [
             SequenceNumber(3),
         ),
         80,
-        [52, 55],
+        [54, 55],
     ),
     (
         state_rows.NameRow.of_text(NameId(b"n" * 16), P, NameKind.TIER, "näme"),
@@ -283,7 +283,7 @@ ROWS: Final[list[tuple[Row, int, list[int]]]] = [
     ),
     (state_rows.UnitRow(UnitId(b"u" * 16), P, "USD", 9), 56, [49, 55]),
     (ACCOUNT, 136, [50, 55]),
-    (HOLD, 112, [92, 95]),
+    (HOLD, 112, [94, 95]),
     (
         state_rows.LiveIdRow(
             SequenceNumber(2**40), P, EnvelopeId(b"e" * 16), b"d" * 32, TimestampNs(7), 8190
@@ -427,6 +427,7 @@ def test_row_round_trips_with_expected_length(row: Row, length: int, zeros: list
         (HOLD, 90, b"\3"),  # a mode of a hold
         (CARD, 132, b"\3"),  # a status of a card
         (CARD, 134, b"\1"),  # fewer meters than there are
+        (HOLD, 92, b"\2"),  # whether it is taken
         (TERMS, 192, b"\4"),  # an overrun policy
         (CLAIM, 112, b"\4"),  # a status of a claim
         (TERMS, 48, bytes(16)),  # a tier after a gap

@@ -8,7 +8,7 @@ use super::grant_shares::{is_kept, pin_of};
 use crate::format::limits::{MAX_SHARES, RATIO_UNITS};
 use crate::format::HoldStatus;
 use crate::format::Id16;
-use crate::kernel::rows::pro_rata::portion;
+use crate::kernel::rows::pro_rata::{portion, split};
 use crate::kernel::rows::{Grant, Hold, Share, Shares, Slot};
 use crate::kernel::state::grants::are_related;
 use crate::kernel::state::State;
@@ -114,8 +114,14 @@ fn steps(
 
 /// Returns what each grant has paid once `captured` has been taken from the open hold.
 ///
-/// The grants also pay, in order, whatever exceeds the payer's own reservation.
-pub fn cumulative_shares(state: &State, hold: &Hold, shares: &Shares, captured: u128) -> Parts {
+/// The grants also pay, in order, whatever exceeds the payer's own reservation. Before rules
+/// version 5, they pay pro rata, and nothing of what EXTEND has added above the whole.
+pub fn cumulative_shares(state: &State, hold: &Hold, captured: u128) -> Parts {
+    let shares = state.shares.get(hold.shares);
+    if !state.rules.grants_pay_ratio {
+        let maxima = shares.parts().iter().map(|share| share.maximum);
+        return split(captured.min(shares.whole), maxima, shares.whole);
+    }
     let step = captured - hold.captured;
     let mut due = steps(state, shares, [step, captured], |_| u128::MAX);
     let (reserved, paid) = shares.totals();

@@ -6,7 +6,6 @@
 //! exceeds its share. From rules version 5, `grant_ratio.rs` splits the captures instead.
 
 use super::effect::{Cause, Effects, Source};
-use super::grant_ratio;
 use super::input::{self, Outcome};
 use crate::format::limits::{MAX_SHARES, RATIO_UNITS};
 use crate::format::{account_flag, Id16, ZERO_ID};
@@ -147,22 +146,15 @@ pub fn pin(
     state.shares.insert(shares)
 }
 
-/// Posts a capture from the payer and the hold's grants.
+/// Posts a capture from the payer and the hold's grants, of which each has then paid its `due`.
 pub fn pay(
     state: &mut State,
     effects: &mut Effects,
     (index, t): (u32, u64),
-    (hold, cumulative): (&Hold, u128),
+    (hold, cumulative, due): (&Hold, u128, [u128; MAX_SHARES]),
     source: Source,
 ) {
     let mut shares = *state.shares.get(hold.shares);
-    let due = if state.rules.grants_pay_ratio {
-        grant_ratio::cumulative_shares(state, hold, &shares, cumulative)
-    } else {
-        // The payer alone funds anything that EXTEND added above the whole.
-        let maxima = shares.parts().iter().map(|share| share.maximum);
-        split(cumulative.min(shares.whole), maxima, shares.whole)
-    };
     let own_before = hold.captured - shares.totals().1;
     let own = cumulative - due.iter().sum::<u128>();
     let step = difference(own, own_before, "payer's share of a capture decreased");

@@ -279,7 +279,8 @@ fn pay(
     );
     if hold.shares != Slot::MAX && parts.pinned > 0 {
         let at = (input.index, input.t);
-        grant_shares::pay(state, effects, at, (&hold, captured), source);
+        let due = grant_ratio::cumulative_shares(state, &hold, captured);
+        grant_shares::pay(state, effects, at, (&hold, captured, due), source);
     } else if parts.posted() > 0 {
         let (pin, posted) = ((&hold).into(), parts.posted() - parts.granted);
         state.post_pending(pin, parts.pinned);

@@ -46,19 +46,10 @@ impl Metered {
 pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = records::Meter::of(input.record);
     let (payer_id, payee_id, amount) = (asked.payer_account, asked.payee_account, asked.amount);
-    let is_dated = input.record.flags() & flag::DATED != 0;
-    require(
-        !is_dated || state.rules.meters_are_dated,
-        Code::UnknownFlags,
-    )?;
-    let metered = parse(input, asked.by_quote)?;
-    require(asked.source.is_some(), Code::BadField)?;
-    input.check_reference_shape()?;
-    require(amount != 0, Code::ZeroAmount)?;
-    require(payer_id != payee_id, Code::SelfTransfer)?;
+    let metered = well_formed(state, input, &asked)?;
     input.check_signer(state, metered.signers())?;
     input.check_reference(state, GROUP)?;
-    let priced_at_ns = time_of_prices(state, input, is_dated.then_some(asked.occurred_at_ns))?;
+    let priced_at_ns = time_of_prices(state, input, asked.occurred_at_ns)?;
     let Parties {
         payer: payer_slot,
         payee: payee_slot,
@@ -76,14 +67,9 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     check_usable(payer)?;
     check_usable(payee)?;
     check_between(state, payer, payee)?;
+    let times_ns = [input.t, priced_at_ns];
     let agreed = Agreed {
-        prices: in_force(
-            state,
-            quote.as_ref(),
-            metered.card,
-            payee,
-            [input.t, priced_at_ns],
-        )?,
+        prices: in_force(state, quote.as_ref(), metered.card, payee, times_ns)?,
         model: metered.model,
         at_ns: priced_at_ns,
     };
@@ -124,14 +110,34 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     Ok(())
 }
 
+fn is_dated(input: &Input<'_>) -> bool {
+    input.record.flags() & flag::DATED != 0
+}
+
+/// Checks a METER's shape, and returns the content of its CONTs.
+#[inline]
+fn well_formed(state: &State, input: &Input<'_>, asked: &records::Meter) -> Result<Metered, Code> {
+    let has_known_flags = !is_dated(input) || state.rules.meters_are_dated;
+    require(has_known_flags, Code::UnknownFlags)?;
+    let metered = parse(input, asked.by_quote)?;
+    require(asked.source.is_some(), Code::BadField)?;
+    input.check_reference_shape()?;
+    require(asked.amount != 0, Code::ZeroAmount)?;
+    require(
+        asked.payer_account != asked.payee_account,
+        Code::SelfTransfer,
+    )?;
+    Ok(metered)
+}
+
 /// Returns the time whose prices apply: `used_ns` for a DATED record.
 ///
 /// That time may be only so old that its rate card, and the idempotency key of an earlier charge
 /// for it, are certainly retained.
-fn time_of_prices(state: &State, input: &Input<'_>, used_ns: Option<u64>) -> Result<u64, Code> {
-    let Some(used_ns) = used_ns else {
+fn time_of_prices(state: &State, input: &Input<'_>, used_ns: u64) -> Result<u64, Code> {
+    if !is_dated(input) {
         return Ok(input.t);
-    };
+    }
     let age_ns = input.t.checked_sub(used_ns).ok_or(Code::UsageTooEarly)?;
     let keys_ns = state.remembering(input.genesis).window_ns;
     let max_age_ns = input.genesis.hold_max_lifetime_ns.min(keys_ns);
