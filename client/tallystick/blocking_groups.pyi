@@ -55,6 +55,7 @@ class BlockingKeys(Blocking[Keys]):
 
     __call__ = blocking(Keys.__call__)
     add = blocking(Keys.add)
+    extend = blocking(Keys.extend)
     rotate = blocking(Keys.rotate)
     revoke = blocking(Keys.revoke)
     delegate = blocking(Keys.delegate)

@@ -5,6 +5,7 @@
 
 from typing import Final
 
+UPGRADE_ADVICE: Final = "Ask the ledger's operators to run `tallystick rules upgrade`."
 _FIX_REQUEST: Final = "Fix the request and send it in a new envelope."
 _RETRY: Final = "Retry later with the same bytes. An envelope is never applied twice."
 _NEW_ENVELOPE: Final = "To retry, send the records in a new envelope with a new id."
@@ -78,11 +79,11 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "The ATOMIC envelope was rolled back because another record failed; `detail` is its index.",
         "Check the result of the record that failed.",
     ),
-    "UNKNOWN_KIND": (
-        "The record kind is unknown, or needs a newer rules version.",
-        "Check with `tallystick rules show` whether the ledger needs newer rules for it.",
+    "UNKNOWN_KIND": ("The record kind is unknown, or needs a newer rules version.", UPGRADE_ADVICE),
+    "UNKNOWN_FLAGS": (
+        "The record has a flag that its kind does not support, or that needs newer rules.",
+        UPGRADE_ADVICE,
     ),
-    "UNKNOWN_FLAGS": ("The record has a flag that its kind does not support.", _FIX_REQUEST),
     "RESERVED_NONZERO": ("A reserved byte in the record is not zero.", _FIX_REQUEST),
     "CONT_NOT_ALLOWED": (
         "The record has the wrong number of continuation (CONT) records for its kind.",

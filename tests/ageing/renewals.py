@@ -41,7 +41,7 @@ class Renewals:
         self._expiring = [
             self._renewed_by("authority renew", NODE_LIFETIME.days, "certificate", "", "status"),
             self._renewed_by(
-                "key renew reader --days 600 -k seller", 600, "key reader", "", "status -k seller"
+                "key extend reader --days 600 -k seller", 600, "key reader", "", "status -k seller"
             ),
             self._renewed_by(
                 "gateway renew lab.provider.json -k lab", 399, "mandate of lab", "commission"

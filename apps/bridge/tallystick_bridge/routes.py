@@ -19,6 +19,7 @@ from tallystick import (
     InvalidArgument,
     KeyRow,
     LimitOf,
+    LimitTarget,
     ReturnReason,
     RouteOffer,
     Scope,
@@ -252,16 +253,17 @@ class Route:
         source, target, bounds, status, _ = await asyncio.gather(
             self.source.row(),
             self.target.row(),
-            there.client.limits(),
+            there.client.limits.of_key(signer=there.spender),
             there.client.status(),
             self.source.ledger.client.status(),  # updates the client's ledger time
         )
         spenders = LimitOf.account(target.account), LimitOf.principal(target.owner)
-        whose = {each.subject for each in (*spenders, LimitOf.key(there.spender.public_key))}
+        whose = {each.subject for each in spenders}
         rooms = [
             each.amount - each.used_at(there.client.now_ns())
             for each in bounds
-            if each.subject in whose and each.unit == target.unit
+            if (each.target is LimitTarget.KEY or each.subject in whose)
+            and each.unit == target.unit
         ]
         obstacle = describe_blocked(self.source, source) or describe_blocked(self.target, target)
         is_safe = status.reference_window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S

@@ -13,6 +13,7 @@ from tallystick.resources.limits import LimitOf
 from tallystick_cli.support import keyring
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.formatting import counted, moment
+from tallystick_cli.support.key_limits import describe_units
 from tallystick_cli.support.options import AmountArgument, AmountOptions, Options
 from tallystick_cli.support.output import Table, json_fields
 from tallystick_cli.support.posted_records import read_back
@@ -67,7 +68,8 @@ def set_(
 ) -> None:
     """Set or change a spending limit on a key, an account or a principal.
 
-    Requires an OWNER key. A SPEND key can lower its own limit.
+    A key with limits spends only in their units. Requires an OWNER key. A SPEND key can lower its
+    own limit.
     """
     with options.session(
         sends=True, owner=_owner_selector(of_key, of_account, of_principal)
@@ -80,7 +82,8 @@ def set_(
             steps = record.amount
         whose = _describe_subject(opened, of.target, of.subject)
         did = f"Limited {whose} to {opened.format_amount(steps, unit)} {_PER[_window(of, window)]}"
-    options.signed(receipt, f"{did}.", amount=str(steps))
+        only, units = describe_units(opened, PublicKey(of.subject)) if of_key else ("", None)
+    options.signed(receipt, f"{did}.{only}", amount=str(steps), key_units=units)
 
 
 @app.command()
@@ -99,7 +102,8 @@ def end(
     ) as opened:
         of = _parse_target(opened, of_key, of_account, of_principal, payee)
         receipt = opened.client.limits.end(of, opened.book.unit(unit), _window(of, window))
-    options.signed(receipt, "Removed the limit.")
+        only, units = describe_units(opened, PublicKey(of.subject)) if of_key else ("", None)
+    options.signed(receipt, f"Removed the limit.{only}", key_units=units)
 
 
 @app.command("list")

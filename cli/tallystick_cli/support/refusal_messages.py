@@ -7,7 +7,7 @@ rejection, the result code's default message is kept.
 from contextlib import suppress
 from typing import Final
 
-from tallystick.base.refusal_details import CHOOSE_KEY, mismatched_mandate
+from tallystick.base.refusal_details import CHOOSE_KEY, explain_older_rules, mismatched_mandate
 from tallystick.errors import RecordRefused, ReferenceUsed, TallystickError
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cli.support import keyring
@@ -24,6 +24,8 @@ from tallystick_ledger.records import (
     Extend,
     Fail,
     Issue,
+    Key,
+    KeyOperation,
     Limit,
     PayClaim,
     Raw,
@@ -61,6 +63,8 @@ def _add_cause(opened: Session, error: RecordRefused, record: Record | Raw) -> N
     if error.refusal in _FUNDS:
         _add_amounts(opened, error, record)
         _add_netting_advice(opened, error, record)
+    elif reason := explain_older_rules(error, record):
+        error.details = reason
     elif mandate := mismatched_mandate(error, record):
         _add_mandates_payer(opened, error, mandate)
     elif error.refusal in _OF_OTHERS:  # these codes can also mean that the wrong key has signed
@@ -75,6 +79,13 @@ def _add_cause(opened: Session, error: RecordRefused, record: Record | Raw) -> N
             "Create one with `tallystick key add NAME --scope spend`, or set the limit on an "
             "account."
         )
+    elif error.refusal is Code.EXPIRY_INVALID and _is_extension(record):
+        error.details = "The key never expires, or is already valid for longer."
+        error.advice = "`tallystick key registered` shows its expiry, which cannot be shortened."
+
+
+def _is_extension(record: Record | Raw) -> bool:
+    return isinstance(record, Key) and record.operation is KeyOperation.RENEW
 
 
 def _add_amounts(opened: Session, error: RecordRefused, record: Record | Raw) -> None:

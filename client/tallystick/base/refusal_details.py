@@ -10,14 +10,20 @@ from tallystick.building.draft import Draft
 from tallystick.errors import FundsHeld, InsufficientFunds, RecordRefused
 from tallystick.reading.card_cache import CardCache
 from tallystick.texts.id_resolution import NamedIds
+from tallystick_ledger import rules
+from tallystick_ledger.code_messages import UPGRADE_ADVICE
 from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import RecordError
 from tallystick_ledger.ids import NO_ID, AccountId, MandateId
-from tallystick_ledger.records import Capture, Raw, Record, Release, Reserve
+from tallystick_ledger.records import Raw, Record, decode
 
 # The amount and account field names of records that debit an account.
 _AMOUNTS: Final = ("amount", "maximum", "additional", "deposit")
 _ACCOUNTS: Final = ("debit_account", "payer_account")
 _WRONG_SIGNER: Final = frozenset({Code.SCOPE_DENIED, Code.DEBIT_NOT_FOUND})
+_OF_SHAPE: Final = frozenset(
+    {Code.UNKNOWN_KIND, Code.UNKNOWN_FLAGS, Code.RESERVED_NONZERO, Code.BAD_FIELD}
+)
 CHOOSE_KEY: Final = "To choose a key, pass key= to `from_profile`, or signer= to the method."
 
 
@@ -37,12 +43,7 @@ def add_details(
                     f"{ids.account_text(error.account)} does not have {amount} available, because "
                     "holds reserve too much of its balance."
                 )
-    if error.code == Code.RESERVED_NONZERO.name and _is_cross_ledger(record):
-        reason = (
-            "A destination or a reason requires rules version 3, but this ledger uses an older "
-            "version."
-        )
-        error.advice = "The ledger's operators can upgrade it: see `tallystick rules --help`."
+    reason = explain_older_rules(error, record) or reason
     if mandate := mismatched_mandate(error, record):
         account = ids.account_text(_required_funds(record)[1])
         reason = f"{account} is not the payer of the mandate {mandate.hex()}."
@@ -57,6 +58,23 @@ def add_details(
     if written:
         error.message = error.message.replace("too low", f"too low for {written}")
     return error
+
+
+def explain_older_rules(error: RecordRefused, record: Record | Raw) -> str:
+    """Sets the advice and returns the reason if the ledger's rules are too old for a record.
+
+    Returns "" for any other refusal. The record is valid under the newest rules, so only an older
+    version can refuse its shape.
+    """
+    if error.refusal not in _OF_SHAPE or isinstance(record, Raw):
+        return ""
+    data = record.encode(b"\x01" * record.nonce_bytes)
+    refusals = {x: _refusal_under(x, data) for x in range(rules.FIRST, rules.NEWEST + 1)}
+    if refusals[rules.NEWEST] is not None or error.refusal not in refusals.values():
+        return ""
+    needed = min(version for version, refusal in refusals.items() if refusal is None)
+    error.advice = UPGRADE_ADVICE
+    return f"This needs rules version {needed}, but the ledger uses an older one."
 
 
 def mismatched_mandate(error: RecordRefused, record: Record | Raw) -> MandateId | None:
@@ -76,11 +94,12 @@ def format_amount(amount: int, record: Record | Raw, ids: NamedIds, cards: CardC
     return ids.write_known(amount, unit, {each for each in accounts if each})
 
 
-def _is_cross_ledger(record: Record | Raw) -> bool:
-    """Whether a record uses a cross-ledger field that requires rules version 3."""
-    if isinstance(record, Release):
-        return record.reason != 0
-    return isinstance(record, Reserve | Capture) and record.destination is not None
+def _refusal_under(version: int, data: bytes) -> Code | None:
+    """Returns the code with which a rules version refuses an encoded record's shape, if it does."""
+    try:
+        return Code.UNKNOWN_KIND if isinstance(decode(data, version), Raw) else None
+    except RecordError as error:
+        return error.code
 
 
 def _required_funds(record: Record | Raw) -> tuple[int | None, AccountId | None]:

@@ -75,7 +75,7 @@ def mandate_expiry(row: MandateRow, subject: str = "") -> Expiry:
 
 
 def key_expiry(row: KeyRow, name: str) -> Expiry:
-    advice = f"Its owner runs `tallystick key renew {name}`."
+    advice = f"Its owner runs `tallystick key extend {name}`."
     return Expiry(f"The {row.scope.name} key {name}", advice, row.until_ns)
 
 

@@ -28,7 +28,7 @@ _NEVER = TimestampNs(0)
 
 
 class Keys(Resource):
-    """Lists, adds, rotates, revokes and recovers a principal's keys."""
+    """Lists, adds, extends, rotates, revokes and recovers a principal's keys."""
 
     async def __call__(
         self,
@@ -105,6 +105,45 @@ class Keys(Resource):
         record = build(Key, KeyOperation.ADD, *fields)
         return await self._connection.send(record, signer, deadline_s)
 
+    async def extend(
+        self,
+        public_key: PublicKey | str,
+        until_ns: TimestampNs,
+        *,
+        principal: Party | None = None,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> Receipt:
+        """Postpones a key's expiry, even if it has passed. Safe to repeat.
+
+        The key keeps its limits, what it has spent, and its delegations. An expired key's quotes
+        and delegated keys become valid again.
+
+        Args:
+            public_key: The 32-byte public key to extend.
+            until_ns: Its new expiry in Unix nanoseconds.
+            principal: The key's principal, when extending another operator's key.
+            signer: An OWNER key of the principal, or an operator's key.
+            deadline_s: Timeout in seconds.
+
+        Returns:
+            The receipt. An operator's key is extended once `missing_signatures` more operators
+            have signed. See `client.orders`.
+
+        Raises:
+            KeyNotFound: The key is not registered to the principal.
+            KeyRefused: The key is revoked, or was replaced by rotation.
+            HoldRefused: The key never expires, or `until_ns` is before its expiry or in the past
+                (EXPIRY_INVALID).
+            CapExceeded: The key has expired, and the principal has too many active keys.
+        """
+        public_key = self._ids.plain(PublicKey, public_key)
+        whose = self._connection.signers.get(signer).principal
+        if principal is not None:
+            whose = self._ids.principal(principal)
+        record = build(Key, KeyOperation.RENEW, public_key, whose, until_ns=until_ns)
+        return await self._connection.send(record, signer, deadline_s)
+
     async def rotate(
         self,
         key: SigningKey,
@@ -116,8 +155,7 @@ class Keys(Resource):
         """Replaces the signing key with a new key that has the same scope and expiry.
 
         If the old key was the client's default signer, the client switches to the new one. A key
-        can be rotated only once. Under rules version 1 there is no such limit, and the new key
-        never expires.
+        can be rotated only once.
 
         Args:
             key: The new key, which signs a proof of possession.
@@ -157,8 +195,7 @@ class Keys(Resource):
     ) -> Receipt:
         """Revokes a key, effective from the ledger's next record.
 
-        Keys that replaced it by rotation are also revoked, except for the signing key. Under rules
-        version 1 they stay active.
+        Keys that replaced it by rotation are also revoked, except for the signing key.
 
         Args:
             public_key: The 32-byte public key to revoke.
@@ -259,7 +296,6 @@ class Keys(Resource):
         Raises:
             AlreadyExists: The key is already registered or announced.
             RecoveryRefused: Another recovery is pending for the principal.
-            CapExceeded: The principal has too many keys (rules version 1 only).
         """
         principal = self._connection.signers.get(signer).principal
         possession = prove_possession(key, self._connection.ledger_id, principal)

@@ -48,7 +48,7 @@ class LimitOf:
         """Applies the limit to a SPEND key, the keys that replace it by rotation, and the keys
         delegated under it.
 
-        For a METER key, the limit applies to refunds, except under rules version 1.
+        For a METER key, the limit applies to refunds.
         """
         return cls._for_target(LimitTarget.KEY, public_key)
 
@@ -172,7 +172,7 @@ class Limits(Resource):
         """Creates a spending limit, or changes its amount or time zone.
 
         A new limit counts spending from now on. An existing one keeps its usage and the end of its
-        current window.
+        current window. A key with limits spends only in their units.
 
         Args:
             of: The limit's target.

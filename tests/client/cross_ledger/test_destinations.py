@@ -86,8 +86,8 @@ async def test_destination_under_old_rules_reports_the_required_version() -> Non
     async with FakeCluster(genesis=make_genesis(3, rules_version=2)) as cluster:
         market = await populate(cluster)
         async with market.client as client:
-            with pytest.raises(RecordRefused, match="requires rules version 3") as caught:
+            with pytest.raises(RecordRefused, match="needs rules version 3") as caught:
                 await reserve(market)
             assert "tallystick rules" in caught.value.advice
-            with pytest.raises(RecordRefused, match="requires rules version 3"):
+            with pytest.raises(RecordRefused, match="needs rules version 3"):
                 await client.holds.release(bytes(16), reason=ReturnReason.BUSY)

@@ -77,7 +77,7 @@ def test_commands_sign_through_ssh_agent(home, command, agent, monkeypatch):
     pay = "transfer acme.usd first '0.01 USD' -k laptop"
     assert "Paid 0.01 USD" in command(pay)
     assert "needs its seed" in command("key passphrase laptop", fails=True)
-    assert "cannot create a key" in command("key renew laptop -k acme", fails=True)
+    assert "cannot create a key" in command("key rotate laptop -k acme", fails=True)
     tool("ssh-add -D")
     assert "ssh-agent refused" in command(pay, fails=True)
     agent.terminate()
@@ -133,7 +133,7 @@ def test_a_passphrase_is_needed_only_for_its_key_and_survives_rewrites(home, com
     command(f"key new {home}/keys/meter.key --passphrase")
     command("key add meter --scope meter -k aaa")
     old = read_key_file(home / "keys/meter.key").key
-    command("key renew meter -k aaa")
+    command("key rotate meter -k aaa")
     protected._UNLOCKED.clear()
     command("transfer acme.usd second '0.02 USD'")
     assert "aaa" in command("key list")

@@ -396,7 +396,8 @@ class Teams:
             limited = {row.subject.hex() for row in rows if row.amount < UNLIMITED}
             member = await to_thread(members.find, self.database, key.member_id)
             is_limited = member and limited & {member.first_key, member.spend_key}
-            if is_limited and signer.public_key.hex() not in limited:
+            first_key, *_ = await ledger_reads.delegation_chain(self.client, signer)
+            if is_limited and first_key.hex() not in limited:
                 raise InvalidArgument(
                     f"The SPEND key of {name} has a spending limit, but the new one has none.",
                     advice="Its owner sets one with `tallystick limit set --of-key`.",

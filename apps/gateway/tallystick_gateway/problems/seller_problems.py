@@ -483,9 +483,8 @@ class ProblemKind(Enum):
 
     GATEWAY_KEY_DUE = Wording(
         "The gateway's key %(file)s %(state)s.",
-        "Renew it with your OWNER key (in a shop, bring back `keys/`), and then restart "
-        "the gateway:",
-        "tallystick key renew %(file)s -k %(owner)s",
+        "Extend it with your OWNER key (in a shop, bring back `keys/`):",
+        "tallystick key extend %(file)s -k %(owner)s",
     )
     ZONE_DUE = Wording(
         "The time zone table %(zone)s %(state)s.",
@@ -499,8 +498,8 @@ class ProblemKind(Enum):
     )
     SPEND_KEY_DUE = Wording(
         "The SPEND key of the API key %(key)s %(state)s.",
-        "Ask the customer for a new SPEND key, and attach it:",
-        "tallystick gateway attach %(key)s --spend-key FILE",
+        "Ask the customer to extend the key that it gave you:",
+        "tallystick key extend KEY",
     )
     MANDATE_DUE = Wording(
         "The mandate of the API key %(key)s to %(provider)s %(state)s.",

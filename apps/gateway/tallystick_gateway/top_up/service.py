@@ -396,13 +396,13 @@ class TopUps:
         return row
 
     async def _funds(self, row: AccountRow) -> tuple[int, int | None]:
-        now_ns, own = self._client.now_ns(), (self._signer.public_key, self._float)
+        now_ns = self._client.now_ns()
         remaining = [
             max(0, x.amount - x.used_at(now_ns))
-            for x in await self._client.limits(signer=self._signer)
+            for x in await self._client.limits.of_key(signer=self._signer)
             if x.unit == row.unit
             and x.target is not LimitTarget.PAYEE
-            and (x.target is LimitTarget.PRINCIPAL or x.subject.startswith(own))
+            and (x.target is not LimitTarget.ACCOUNT or x.subject.startswith(self._float))
         ]
         return row.available, min(remaining, default=None)
 

@@ -20,7 +20,7 @@ from tallystick.keys.protected import AgentKey, EncryptedKey, new_passphrase
 from tallystick.keys.ssh_agent import parse_public_key
 from tallystick.profile import KEYS_DIRECTORY, find_key
 from tallystick.texts.text_files import read_text
-from tallystick_cli.commands.key import renewal as key_renewal
+from tallystick_cli.commands.key import rotation
 from tallystick_cli.support import keyring
 from tallystick_cli.support.address_book import require_name
 from tallystick_cli.support.formatting import counted, moment
@@ -43,7 +43,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
 app = typer.Typer(
-    no_args_is_help=True, help="Create, add, revoke, delegate and recover signing keys."
+    no_args_is_help=True, help="Create, add, extend, rotate, revoke and recover signing keys."
 )
 
 _IN_AGENT = "signs through ssh-agent"
@@ -250,7 +250,35 @@ def add(
     )
 
 
-app.command()(key_renewal.renew)
+@app.command()
+def extend(
+    options: Options,
+    which: Annotated[
+        str, typer.Argument(help="Key to extend, by name, file or public key of 64 hex digits.")
+    ],
+    days: Annotated[
+        float, typer.Option(min=0, max=MAX_DAYS, help="Number of days from now until it expires.")
+    ] = 365,
+) -> None:
+    """Postpone a key's expiry, even if it has passed. Its secret, limits and spending stay.
+
+    Requires an OWNER key. An operator's key may need several operators' signatures.
+    """
+    until_ns = TimestampNs(time.time_ns() + int(days * _NS_PER_DAY))
+    with options.session(sends=True, owner=_owner_matcher(which)) as opened:
+        public = keyring.resolve_key(opened.directory, which)
+        whose = next(
+            (each.principal for each in Providers.read(opened).keys if each.key == public),
+            keyring.key_principal(opened.directory, which),
+        )
+        receipt = opened.client.keys.extend(public, until_ns, principal=whose)
+        name = keyring.key_name(opened.directory, public)
+        pending = key_proposal(opened, receipt, public)
+    done = f"The key {name} is now valid until {moment(until_ns)}."
+    options.signed(receipt, done, pending, key=public, until_ns=until_ns)
+
+
+app.command()(rotation.rotate)
 
 
 @app.command()

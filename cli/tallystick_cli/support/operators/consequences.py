@@ -78,7 +78,7 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
                 f"Whoever holds the key {key.hex()} gets {vote}. Confirm with that party that it "
                 "has created this key itself, and that nobody else has it."
             )
-    revoked = {each.key for each in records if isinstance(each, Key)}
+    revoked = {x.key for x in records if isinstance(x, Key) and x.operation is KeyOperation.REVOKE}
     for principal in sorted(powers.operators - {*after.values()}):
         if left := [x for x in powers.keys if x.principal == principal and x.key not in revoked]:
             keys = join_names([f"the {each.scope.name} key {each.key.hex()}" for each in left])

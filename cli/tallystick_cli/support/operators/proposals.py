@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from tallystick.environment import MACHINE
 from tallystick.resources.proposals import Order
 from tallystick.results import Receipt
-from tallystick_cli.support.formatting import counted, format_duration
+from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.keyring import key_name
 from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.posted_records import try_read
@@ -125,6 +125,8 @@ def _describe_key_change(providers: Providers, record: Key) -> str:
     if record.operation is KeyOperation.ADD and record.scope is not None:
         return f"add the {record.scope.name} key {name} to {whose}"
     scope = "".join(f"{each.scope.name} " for each in providers.keys if each.key == record.key)
+    if record.operation is KeyOperation.RENEW:
+        return f"extend the {scope}key {name} of {whose} until {moment(record.until_ns)}"
     return f"revoke the {scope}key {name} of {whose}"
 
 

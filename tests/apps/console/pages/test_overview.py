@@ -176,8 +176,9 @@ def test_further_problems_of_keys(shop):
     aside = file.rename(shop.home / "price.key")
     with cured(shop.gateway, ProblemKind.CHECK_FAILED, "price.key"):
         aside.rename(file)
+    file.rename(aside)
     with shop.keys():
-        shop.json(f"key renew {file} --days 1 -k shop")
+        shop.json(f"key add price --scope price --days 1 --key-file {file} -k shop")
     with cured(shop.gateway, ProblemKind.GATEWAY_KEY_DUE) as problem:
         shop.apply(problem)
     with shop.keys():

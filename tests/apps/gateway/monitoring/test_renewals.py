@@ -23,9 +23,7 @@ from tallystick import (
     Client,
     ConnectionFailed,
     KeyFile,
-    LimitExceeded,
     LimitOf,
-    LimitWindow,
     Scope,
     Signer,
     SigningKey,
@@ -36,7 +34,6 @@ from tallystick.environment import MACHINE
 from tallystick.statements import commission
 from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
-from tallystick_cli.commands.key import renewal as key_renewal
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Payer, Restrictions
 from tallystick_gateway.hub import monitor
@@ -287,61 +284,22 @@ async def test_zones_keys_and_grants_are_announced_and_renewed(place):
     async with cured(hub.directory, ProblemKind.GRANT_DUE) as problem:
         await command(place, sponsor.signer, *words_of(problem))
     async with cured(hub.directory, ProblemKind.SPEND_KEY_DUE) as problem:
-        await command(place, ann.signer, "key", "renew", file)
-        await client.limits.set(LimitOf.key(spender.public_key), "USD", 9, signer=ann.signer)
-        with pytest.raises(CommandError, match="the new one has none"):
-            await apply(place, problem, FILE=file)
-        await client.limits.end(LimitOf.key(spender.public_key), "USD", signer=ann.signer)
-        await apply(place, problem, FILE=file)
+        await command(place, ann.signer, *words_of(problem, KEY=file))
     await warns(place, *due, expected=False)
     assert (await command(place, ann.signer, "status"))["problems"] == []
     (new,) = [each for each in await client.grants(signer=ann.signer) if each.terms.is_open]
     assert (new.left, new.terms.ratio) == (220, 500_000)
-    assert (
-        ApiKeys(hub.directory).payer(key)[1].signer.public_key == read_key_file(file).key.public_key
-    )
+    await place.receipt(key)
 
-
-async def test_a_renewed_key_keeps_its_hierarchy_and_limits_despite_an_interruption(
-    place, monkeypatch
-):
-    client, file = place.hub.client, place.hub.directory / "a.key"
-    (_, ann), (_, bob) = await place.hub.customer("ann"), await place.hub.customer("bob")
-    parent, first, rotated, child = (SigningKey(MACHINE.random_bytes(32)) for _ in range(4))
-    for key, most in ((parent, 20), (first, 100), (child, 5)):
-        await client.keys.add(key, Scope.SPEND, signer=ann.signer)
-        await client.limits.set(
-            LimitOf.key(key.public_key), "USD", most, LimitWindow.TOTAL, signer=ann.signer
-        )
-    await client.payments.transfer(
-        ann.account, bob.account, 60, signer=Signer(first, ann.principal)
-    )
-    await client.keys.rotate(rotated, signer=Signer(first, ann.principal))
-    write_key_file(file, KeyFile(rotated, ann.principal))
-    await client.keys.delegate(child.public_key, first.public_key, signer=ann.signer)
-    words = ["key", "renew", file, "--children", child.public_key.hex()]
-    for option, key in (("--under", parent), ("--limits-of", first)):
-        with pytest.raises(CommandError, match=f"Pass {option}"):
-            await command(place, ann.signer, *words)
-        words += [option, key.public_key.hex()]
-    with pytest.raises(CommandError, match="has no limits"):
-        await command(place, ann.signer, *words, "--limits-of", ann.signer.public_key.hex())
-    with monkeypatch.context() as patch:
-        patch.setattr(key_renewal, "_revoke", lambda *_: 1 // 0)
-        with pytest.raises(CommandError, match="by zero"):
-            await command(place, ann.signer, *words)
-    await command(place, ann.signer, *words)
-    assert [x.key for x in await client.keys(signer=ann.signer) if x.revoked_at] == [
-        first.public_key,
-        rotated.public_key,
-    ]
-    await client.payments.transfer(ann.account, bob.account, 1, signer=Signer(child, ann.principal))
-    for amount, above in ((41, 0), (21, 1)):
-        with pytest.raises(LimitExceeded) as refused:
-            await client.payments.transfer(
-                ann.account, bob.account, amount, signer=read_key_file(file).signer()
-            )
-        assert refused.value.above == above
+    await client.limits.set(LimitOf.key(spender.public_key), "USD", 9, signer=ann.signer)
+    other = hub.directory / "b.key"
+    await command(place, ann.signer, "key", "add", "b", "--scope=spend", "--key-file", other)
+    with pytest.raises(CommandError, match="the new one has none"):
+        await seller(place, "attach", "agent", "--spend-key", other)
+    await command(place, ann.signer, "key", "rotate", file)
+    await seller(place, "attach", "agent", "--spend-key", file)
+    attached = ApiKeys(hub.directory).payer(key)[1].signer.public_key
+    assert attached == read_key_file(file).key.public_key != spender.public_key
 
 
 async def test_an_operator_renews_an_audit_key(place):
@@ -352,7 +310,7 @@ async def test_an_operator_renews_an_audit_key(place):
     assert "AUDIT key" in str(
         (await command(place, read_key_file(file).signer(), "status"))["problems"]
     )
-    await command(place, operator, "key", "renew", file, "--scope=audit")
+    await command(place, operator, "key", "extend", file)
     assert "AUDIT key" not in str(
         (await command(place, read_key_file(file).signer(), "status"))["problems"]
     )
