@@ -25,6 +25,7 @@ from requests import RequestException
 from tallystick_loadtests.swarm import charges
 from tallystick_loadtests.swarm.empty_runs import require_requests
 from tallystick_loadtests.swarm.graceful_stop import stop_gracefully
+from tallystick_loadtests.swarm.whole_runs import counting_interruption, report_whole_run
 
 # How long running calls may take to finish when the test ends, unless --stop-timeout is given.
 STOP_TIMEOUT_S: Final = 60
@@ -37,6 +38,10 @@ class GatewayUser(HttpUser):
 
     @task
     def chat(self) -> None:
+        with counting_interruption(self.environment, "POST", "chat"):
+            self._call()
+
+    def _call(self) -> None:
         """Makes a call, and reports the time until its end to Locust."""
         options = self.environment.parsed_options
         body = {
@@ -146,5 +151,6 @@ def _refuse(message: str) -> NoReturn:
 
 
 events.init_command_line_parser.add_listener(add_options)
+events.init.add_listener(report_whole_run)
 stop_gracefully(prepare=begin)
 events.init.add_listener(require_requests)

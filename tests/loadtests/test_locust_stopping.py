@@ -1,5 +1,6 @@
 """A signal or a timeout ends each kind of Locust run with one report and check, and no process."""
 
+import csv
 import json
 import os
 import signal
@@ -49,6 +50,13 @@ import gevent.monkey, sys
 if "--worker" in sys.argv:
     block = gevent.monkey.get_original("time", "sleep")
     locust.events.test_start.add_listener(lambda **_: block(8))
+"""
+# From the tenth request on, no transfer gets a response.
+_NO_RESPONSE = """
+import gevent, itertools
+from tallystick_loadtests.swarm.users import Load
+submit, count = Load.submit, itertools.count()
+Load.submit = lambda *given: submit(*given) if next(count) < 10 else gevent.sleep(600)
 """
 # Runs `swarm` with that locustfile. With `time-out`, its clock jumps at the first request.
 _SWARM = """
@@ -145,6 +153,20 @@ def test_sigterm_checks_and_removes_locusts_own_cluster(run):
     for line in (REPORT, "balances match", "locust: 0 of "):
         assert run.output.count(line) == 1, run.output
     assert not run.left_behind()
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("load")
+def test_a_stall_until_the_end_fails_the_run_and_lowers_its_rate(run):
+    (run.directory / "note.py").write_text(_NOTE_REQUESTS + _NO_RESPONSE)
+    run.locust("--headless", *USERS, "--consumers=0", "-t6", "--csv=run", "--json-file=run")
+    assert run.finish() == 1, run.output
+    rows = csv.DictReader((run.directory / "run_stats.csv").read_text().splitlines())
+    transfer, total = rows
+    for row in transfer, total:  # each of the four users is interrupted
+        assert (row["Request Count"], row["Failure Count"]) == ("14", "4")
+        assert float(row["Requests/s"]) < 14 / 5
+        assert float(row["Max Response Time"]) > 3_000
 
 
 @pytest.mark.extended

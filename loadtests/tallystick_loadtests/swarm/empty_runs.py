@@ -4,6 +4,8 @@ import sys
 from functools import partial
 from typing import Any
 
+from tallystick_loadtests.swarm.whole_runs import INTERRUPTED
+
 
 def require_requests(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
     """Handles Locust's `init` event. Add it last, so that other checks and cleanup run first."""
@@ -13,7 +15,8 @@ def require_requests(environment: Any, **_: object) -> None:  # noqa: ANN401 - l
 def is_empty(environment: Any) -> bool:  # noqa: ANN401 - locust's own
     options = environment.parsed_options
     is_judged = bool(options.headless and not options.worker)
-    return is_judged and not environment.stats.total.num_requests
+    entries = environment.stats.entries.values()
+    return is_judged and not any(x.num_requests for x in entries if x.name != INTERRUPTED)
 
 
 def _exit_if_empty(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own

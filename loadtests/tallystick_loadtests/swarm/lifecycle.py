@@ -20,6 +20,7 @@ from tallystick_loadtests.swarm.empty_runs import is_empty, require_requests
 from tallystick_loadtests.swarm.graceful_stop import stop_gracefully
 from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify
 from tallystick_loadtests.swarm.users import BulkUser, Load
+from tallystick_loadtests.swarm.whole_runs import report_whole_run
 
 USERS_PER_CONSUMER = 8
 # Locust drops a worker after 3, which a saturated machine exceeds. Workers send one each second.
@@ -204,6 +205,7 @@ def add_listeners(consumer: type[User]) -> None:
     runners.HEARTBEAT_LIVENESS = MAX_MISSED_HEARTBEATS
     events.init_command_line_parser.add_listener(add_options)
     events.init.add_listener(save_before_checks)
+    events.init.add_listener(report_whole_run)
     stop_gracefully(prepare=find_load)
     events.init.add_listener(require_requests)
     events.test_start.add_listener(partial(count_users, consumer))

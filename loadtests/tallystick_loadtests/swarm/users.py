@@ -27,6 +27,7 @@ from tallystick_loadtests.swarm.directory import (
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool
 from tallystick_loadtests.swarm.local_cluster import refresh
 from tallystick_loadtests.swarm.money import BalanceChanges
+from tallystick_loadtests.swarm.whole_runs import counting_interruption
 
 BULKS_PER_USER_PER_S = 1.0
 
@@ -129,7 +130,8 @@ class LedgerUser(User):
         """Reports a step's duration and its error, if any, and raises that error again."""
         started_s = time.perf_counter()
         try:
-            yield
+            with counting_interruption(self.environment, "grpc", name):
+                yield
         except Exception as error:
             self.report(name, started_s, 0, error)
             raise
@@ -150,7 +152,9 @@ class PresignedUser(LedgerUser):
         message = self.pool().take()
         started_s = time.perf_counter()
         try:
-            self.report(self.request_name, started_s, self.load.submit(message), None)
+            with counting_interruption(self.environment, "grpc", self.request_name):
+                length = self.load.submit(message)
+            self.report(self.request_name, started_s, length, None)
         except NotAcceptedError as error:
             self.report(self.request_name, started_s, 0, error)
 
