@@ -372,6 +372,8 @@ class SetUp:
 
     def _fund(self, name: str, treasury: Signer) -> None:
         for symbol, steps in self.plan.budgets.items():
+            if not steps:
+                continue
             account, _ = self.accounts[f"{name}.{symbol}"]
             record = build(Issue, self.units[symbol], account, Amount(steps))
             self._run_step_once(f"budget {name}.{symbol}", treasury, partial(_create, record))

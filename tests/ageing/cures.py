@@ -346,7 +346,7 @@ def a_lost_archive_is_replaced(stack: ExitStack) -> None:
     run.stop_writer()
     shutil.rmtree(run.folder)
     run.pay_for_days(4)
-    run.fill_disks("If the archive is lost, replace it")
+    run.fill_disks("If the archive is lost, follow")
     run.set_archive("new-archive")
     run.command(f"backup {run.folder} -k operator.audit --copy {run.store(1)} --accept-loss")
     run.start_writer()

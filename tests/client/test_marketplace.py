@@ -227,6 +227,11 @@ def test_expired_setup_step_is_resubmitted(
     assert len(ran.json["made"]) == STEPS
 
 
+def test_a_budget_of_zero_is_no_budget(run: Run, plan: Path) -> None:
+    plan.write_text(SMALL.replace('"10.50"', '"0"'))
+    assert len(run("marketplace", "set-up", "--json").json["made"]) == STEPS - 1
+
+
 def test_journal_file_is_owner_only(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "journal")
     journal.note("issue", b"envelope", b"", done=False)

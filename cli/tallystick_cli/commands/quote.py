@@ -9,8 +9,9 @@ Quotes are signed off-ledger:
     tallystick exchange purse wallet 30 USD --quote QUOTE                    accepts the quote
 """
 
+import re
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -18,7 +19,7 @@ from tallystick.building.draft import build
 from tallystick.errors import InvalidArgument
 from tallystick.off_ledger.exchange_quotes import MAGIC, ExchangeQuote, make_exchange_quote
 from tallystick.off_ledger.quotes import Quote, make_quote
-from tallystick.texts.amounts import ParsedAmount, parse_amount
+from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.hexadecimal import digits_of
 from tallystick_cli.support.amounts import AmountCommand
@@ -37,6 +38,11 @@ app = typer.Typer(
     no_args_is_help=True,
 )
 
+# Three decimals after a whole number could be thousands, as in 1.500 JPY, so those stay refused.
+_DECIMALS: Final = re.compile(
+    r"(?![1-9][0-9]{0,2}\.[0-9]{3} )"
+    r"(?P<whole>[0-9]{1,20})\.(?P<fraction>[0-9]{0,17}[1-9])0* (?P<symbol>\S+)"
+)
 _ANSWER_WITHIN_S = 2.0
 _Quote = Annotated[
     str, typer.Argument(help="Signed quote, as printed by `quote make` or `quote exchange`.")
@@ -133,15 +139,14 @@ def exchange(
     with options.session() as opened:
         accounts = opened.book.account(giving), opened.book.account(taking)
         parsed = _parse_account_amount(opened, cap, accounts[0])
-        gives = _parse_account_amount(opened, [given], accounts[0])
-        takes = _parse_account_amount(opened, [taken], accounts[1])
+        gives, takes = _parse_rate(opened, (given, taken), accounts)
         quote = make_exchange_quote(
             opened.client.signer,
             opened.client.ledger_id,
             accounts[0],
             accounts[1],
-            gives.steps,
-            takes.steps,
+            gives,
+            takes,
             cap=parsed.steps,
             taker=opened.book.principal(taker) if taker else PrincipalId(NO_ID),
             valid_for_s=seconds,
@@ -180,6 +185,27 @@ def _print(quote: str, data: dict[str, object], said: str, *, as_json: bool) -> 
     if not as_json:
         typer.echo(for_terminal(said), err=True)
     Report(data, quote).print(as_json=as_json)
+
+
+def _parse_rate(opened: Session, sides: Sequence[str], accounts: Sequence[AccountId]) -> list[int]:
+    """Returns both sides of a rate in minor units.
+
+    A rate is a ratio, so if a side has more decimals than its unit, both are multiplied by a power
+    of ten.
+    """
+    parsed = []  # for each side, its digits in minor units and how many of them are a fraction
+    for text, account in zip(sides, accounts, strict=True):
+        found = _DECIMALS.fullmatch(text.strip())
+        if found:
+            opened.amount_with_unit(["1", found["symbol"]])  # adds the unit to the address book
+        exponent = opened.book.exponents.get(found["symbol"]) if found else None
+        scaled, surplus = text, 0
+        if found and exponent is not None and len(found["fraction"]) > exponent:
+            digits, surplus = found["whole"] + found["fraction"], len(found["fraction"]) - exponent
+            scaled = format_amount(int(digits), found["symbol"], exponent)
+        parsed.append((_parse_account_amount(opened, [scaled], account).steps, surplus))
+    most = max(surplus for _, surplus in parsed)
+    return [steps * 10 ** (most - surplus) for steps, surplus in parsed]
 
 
 def _parse_account_amount(

@@ -466,11 +466,7 @@ class Reader:
             node = self._pool.target if address is None else self._pool.node(address)
             left_s, started_ns = give_up_at - loop.time(), self._environment.now_ns()
             try:
-                connect_s = min(max(left_s, 0.0), limits.CONNECT_TIMEOUT_S)
-                if address is None:
-                    await self._pool.connect(node, connect_s)
-                else:
-                    await node.connect(connect_s, patient=True)
+                await self._connect(node, left_s, is_only_choice=address is not None)
                 timeout_s = min(max(left_s, 0.001), attempt_s + limits.LATE_RESPONSE_S)
                 token = self._read_token(method.path, request, key)
                 call = node.start_read(method, request, token, timeout_s, left_s + transfer_s)
@@ -486,7 +482,10 @@ class Reader:
                     failure.__cause__ = error
                     others = self._pool.addresses if address is None else ()
                     send = partial(self._send_once, method=method, sent=request, key=key)
-                    return await self._fail_over(node, failure, others, send, give_up_at)
+                    try:
+                        return await self._fail_over(node, failure, others, send, give_up_at)
+                    except ConnectionFailed as unreachable:
+                        failure = unreachable
                 archive_error = failure if type(failure) is ArchiveUnavailable else archive_error
                 slow_error = failure if SLOW_LINK in failure.details else slow_error
                 lost_count += failure is archive_error and not failure.retryable
@@ -502,6 +501,13 @@ class Reader:
             if delay_s >= left_s or lost_count >= len(self._pool.addresses):
                 raise archive_error or slow_error or cause
 
+    async def _connect(self, node: Node, left_s: float, *, is_only_choice: bool) -> None:
+        connect_s = min(max(left_s, 0.0), limits.CONNECT_TIMEOUT_S)
+        if is_only_choice:
+            await node.connect(connect_s, patient=True)
+        else:
+            await self._pool.connect(node, connect_s)
+
     async def _fail_over(
         self,
         refusing: Node,
@@ -515,12 +521,14 @@ class Reader:
         The first node that responds gets the later reads too. If none does, it raises `refusal`.
 
         Raises:
+            ConnectionFailed: No other node was reachable, so the refusing one's clock may be wrong.
             AccessDenied, ArchiveUnavailable, ProtocolError: The read was refused.
         """
         if not _is_clock_refusal(refusal):
             raise refusal
         loop = asyncio.get_running_loop()
         others = [each for each in addresses if each != refusing.address]
+        unreachable: list[ConnectionFailed] = []
         for asked, address in enumerate(others):
             if (left_s := give_up_at - loop.time()) <= 0:
                 break
@@ -533,13 +541,13 @@ class Reader:
                     raise
             except ArchiveUnavailable as error:
                 refusal = error  # says more than the clock, but another node may have that log
-            except ConnectionFailed:
-                pass
+            except ConnectionFailed as error:
+                unreachable.append(error)
             else:
                 node = self._pool.node(address)
                 self._pool.switch(refusing, node)
                 return response, node
-        raise refusal
+        raise unreachable[0] if 0 < len(unreachable) == len(others) else refusal
 
 
 def _is_clock_refusal(error: TallystickError) -> bool:

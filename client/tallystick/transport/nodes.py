@@ -473,7 +473,7 @@ class Node:
             self.handshake_s = self.connecting_s
 
     async def _diagnose(self, otherwise: str) -> NotConnected:
-        """Returns the error for a failed connection, naming any problem with the certificate."""
+        """Returns the error for a failed connection, naming any problem with the handshake."""
         failure = None if self._tls is None else await tls_failure(self._channel)
         if failure is None:
             return self.not_connected_error(otherwise)

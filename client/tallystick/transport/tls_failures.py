@@ -15,7 +15,7 @@ from tallystick_proto.transport import wire
 
 
 class TlsFailure(Enum):
-    """A reason to reject a node's certificate, with advice."""
+    """A reason why a handshake with a node failed, with advice."""
 
     EXPIRED = (
         "has a TLS certificate that has expired, or that was signed by an expired CA",
@@ -33,6 +33,10 @@ class TlsFailure(Enum):
         "has a TLS certificate from an unknown CA",
         "Check that the address belongs to this ledger, and get its current ca.pem.",
     )
+    OTHER_PORT = (
+        "accepts connections, but does not respond like a node's client port",
+        "Check that the node is running, and that this is not its peer or metrics port.",
+    )
 
     def __init__(self, problem: str, advice: str) -> None:
         self.problem = problem
@@ -46,11 +50,13 @@ _PATTERNS: Final = (
     ("is not in peer certificate", TlsFailure.WRONG_NAME),
     ("hostname verification", TlsFailure.WRONG_NAME),
     ("certificate_verify_failed", TlsFailure.UNKNOWN_CA),
+    ("wrong_version_number", TlsFailure.OTHER_PORT),  # it does not speak TLS
+    ("socket closed", TlsFailure.OTHER_PORT),  # the peer port wants a client certificate
 )
 
 
 async def tls_failure(channel: grpc.aio.Channel) -> TlsFailure | None:
-    """Returns why the channel rejected the node's certificate, or None if it did not."""
+    """Returns why the channel's handshake failed, or None if it did not get that far."""
     if channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
         return None
     call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]

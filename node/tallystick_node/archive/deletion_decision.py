@@ -143,7 +143,7 @@ def reason_of_failure(error: BaseException) -> Reason:
     elif any(isinstance(each, OSError | StorageError) for each in causes):
         cure = "Check `url` in [archive], the credentials and the network"
     elif CONTENTS_FILE in text:
-        cure = "If the archive is lost, replace it: `tallystick backup NEW -k KEY --copy NODE/db`"
+        cure = 'If the archive is lost, follow "Start a new archive" under disaster recovery'
     else:
         cure = "The node retries. Until that succeeds, payments need a larger disk"
     return Reason(text, f"{text.rstrip('.')}. {cure}")

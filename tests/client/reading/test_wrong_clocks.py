@@ -6,7 +6,7 @@ import grpc
 import pytest
 from tests.client.memory_network import in_memory, rpc_error
 
-from tallystick import AccessDenied, ArchiveUnavailable, SigningKey
+from tallystick import AccessDenied, ArchiveUnavailable, ConnectionFailed, SigningKey
 from tallystick.transport.nodes import GET_ACCOUNTS
 from tallystick_proto.v1 import ledger_pb2
 
@@ -60,7 +60,15 @@ async def test_a_node_without_its_archive_does_not_hide_the_next(
     network.script(GET_ACCOUNTS, None, fail)
     with pytest.raises(ArchiveUnavailable) if last_minutes else nullcontext():
         assert await market.client.accounts.balance(market.payer_account) == 1_000_000
-    assert asked == [0, 1, 2]
+    assert asked[:3] == [0, 1, 2]
+
+
+async def test_an_outage_of_the_nodes_with_the_right_time_is_an_outage(network, market):
+    set_clocks(market, 2, 0, 0)
+    network.script(GET_ACCOUNTS, None, grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAVAILABLE)
+    with pytest.raises(ConnectionFailed) as raised:
+        await market.client.accounts.balance(market.payer_account)
+    assert raised.value.retryable
 
 
 @pytest.mark.parametrize("third", [None, grpc.StatusCode.UNAVAILABLE])

@@ -69,6 +69,18 @@ async def test_the_error_names_the_cause(
     assert not node.asked
 
 
+async def test_a_port_without_tls_is_not_said_to_be_closed() -> None:
+    async def answer(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1") as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with AsyncClient([address], bytes(32), tls=AUTHORITY.certificate_pem) as client:
+            with pytest.raises(ConnectionFailed, match="client port"):
+                await client.status(deadline_s=2)
+
+
 async def trusted_after_failures(ledger: Ledger, node: Teller, *others: Teller) -> bytes | None:
     """Fails three handshakes with the node, and returns the CAs that the client then trusts."""
     async with telling(node, *others):

@@ -24,7 +24,10 @@ _DISCARDED_READ_S: Final = _READ_BYTES / limits.DISCARDED_BYTES_PER_S
 _READS_PER_TURN: Final = 16  # waking up for each read would cost more than the reads
 _TOO_LARGE: Final = dumps(
     ApiError(
-        431, "headers_too_large", f"The request headers exceed {limits.MAX_HEADER_BYTES:,} bytes."
+        431,
+        "headers_too_large",
+        f"The request has more than {limits.MAX_HEADERS} headers, or they exceed "
+        f"{limits.MAX_HEADER_BYTES:,} bytes.",
     ).body
 )
 _TOO_LARGE_RESPONSE: Final = (
@@ -181,9 +184,7 @@ class Connection(HttpToolsProtocol):
             self._header_bytes += len(piece)
             self._parse(piece)
             if self._header_bytes >= limits.MAX_HEADER_BYTES and not self.transport.is_closing():
-                if not self._calls:
-                    self.transport.write(_TOO_LARGE_RESPONSE)
-                self.transport.close()
+                self._refuse_headers()
             if self.transport.is_closing():
                 return
         if self._is_in_body and self.cycle.response_complete:
@@ -220,6 +221,11 @@ class Connection(HttpToolsProtocol):
             if not self.transport.is_closing():
                 self.send_400_response("Invalid HTTP request.")
 
+    def _refuse_headers(self) -> None:
+        if not self._calls:
+            self.transport.write(_TOO_LARGE_RESPONSE)
+        self.transport.close()
+
     def _refuse(self) -> NoReturn:
         """Closes the connection, and stops the parser from within one of its callbacks."""
         self.transport.abort()
@@ -228,7 +234,8 @@ class Connection(HttpToolsProtocol):
     def on_header(self, name: bytes, value: bytes) -> None:
         """Limits the number of request headers, because each one costs a parser callback."""
         if len(self.headers) >= limits.MAX_HEADERS:
-            self._refuse()
+            self._refuse_headers()
+            raise ConnectionAbortedError  # stops the parser
         super().on_header(name, value)
 
     def on_headers_complete(self) -> None:

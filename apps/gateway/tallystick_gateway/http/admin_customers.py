@@ -4,10 +4,11 @@ import asyncio
 import re
 from typing import Final, Literal
 
-from pydantic import StrictBool
+from pydantic import Field, StrictBool
 
 from tallystick import KeyFile, MandateId, PrincipalId
 from tallystick.texts.settings_files import Section
+from tallystick_gateway import limits
 from tallystick_gateway.api_keys import Restrictions
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.customers import key_warnings
@@ -29,6 +30,7 @@ from tallystick_gateway.settings import Name
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.admin_tokens import AdminScope
 from tallystick_gateway.store.providers import Id
+from tallystick_gateway.store.terms import ModelName
 
 ROUTES: Final = AdminRoutes()
 _READ, _WRITE = AdminScope.CUSTOMERS_READ, AdminScope.CUSTOMERS_WRITE
@@ -43,7 +45,15 @@ class Amounts(Section):
     total_limit: str | None = None
 
 
-class NewCustomer(Restrictions, Amounts):
+class NewRestrictions(Restrictions):
+    """Restrictions in a request. Stored ones may have longer lists."""
+
+    models: tuple[ModelName, ...] = Field((), max_length=limits.MAX_RESTRICTION_NAMES)
+    providers: tuple[Name, ...] = Field((), max_length=limits.MAX_RESTRICTION_NAMES)
+    regions: tuple[Name, ...] = Field((), max_length=limits.MAX_RESTRICTION_NAMES)
+
+
+class NewCustomer(NewRestrictions, Amounts):
     name: str
     managed: StrictBool = False
     display_name: str = ""
@@ -58,7 +68,7 @@ class CustomerChange(Amounts):
     default_budget: Amounts | None = None
 
 
-class NewKey(Restrictions, Amounts):
+class NewKey(NewRestrictions, Amounts):
     name: Name
     like: Name | None = None
     mandates: tuple[Id, ...] = ()
@@ -67,7 +77,7 @@ class NewKey(Restrictions, Amounts):
     is_lead: StrictBool = False
 
 
-class KeyChange(Restrictions, Amounts):
+class KeyChange(NewRestrictions, Amounts):
     acts_for: str | None = None
     discount: str | None = None
 

@@ -81,7 +81,7 @@ CALL_ERRORS: Final = {
         "The model server is busy. The response has the server's `Retry-After` up to 59 s, its "
         "status, which may also be 503, and its code if there is one."
     ),
-    (431, "headers_too_large"): "The headers exceed 32 KiB.",
+    (431, "headers_too_large"): "There are more than 128 headers, or they exceed 32 KiB.",
     (499, "client_disconnected"): (
         "The client left before the response, so nobody receives this error."
     ),

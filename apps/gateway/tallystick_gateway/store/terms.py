@@ -14,6 +14,7 @@ from pydantic import Field, field_validator
 from tallystick.texts.settings_files import Section
 from tallystick_gateway.settings import Name
 
+ModelName = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,256}$")]
 Terms = Mapping[str, Any]  # some fields of `Restrictions`, and `discount` in basis points
 NOTHING: Final = ("none",)  # what disjoint lists allow, because an empty list allows everything
 _PRICE: Final = re.compile(r" *(input|output) *= *([0-9]{1,39}(?:\.[0-9]{1,39})?) *")
@@ -23,7 +24,7 @@ class Restrictions(Section):
     """What an API key may do. 0 or an empty list means no restriction. See `ApiKey`."""
 
     expires_at: int = Field(default=0, ge=0, lt=1 << 33, strict=True)
-    models: tuple[Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,256}$")], ...] = ()
+    models: tuple[ModelName, ...] = ()
     providers: tuple[Name, ...] = ()
     regions: tuple[Name, ...] = ()
     rate_limit: int = Field(default=0, ge=0, le=1_000_000_000, strict=True)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tallystick.environment import MACHINE
+from tallystick.errors import CapExceeded
 from tallystick.resources.proposals import Order
 from tallystick.results import Receipt
 from tallystick_cli.support.formatting import counted, format_duration, moment
@@ -73,14 +74,22 @@ def propose(
         same = [each for each in waiting if each.record == wanted]
         if same:
             encoded = min(same, key=lambda each: each.missing).encoded
-        elif room > 0 or not (may_defer and signed):  # else the ledger's error names the limit
+        elif room > 0 or not (may_defer and signed):  # else the ledger refuses it
             encoded, room = _encode(record), room - 1
         else:
             continue
         draft.add_encoded(encoded)
         signed.add(encoded)
     receipt = client.submit(draft.seal(atomic=True))
-    receipt.require_ok()
+    try:
+        receipt.require_ok()
+    except CapExceeded as error:
+        if room < 0:
+            error.advice = (
+                f"An operator can have at most {MAX_ORDERS} pending proposals. Wait until the "
+                "others have approved some of yours, or until they expire."
+            )
+        raise
     pending = try_read(client.orders, []) if receipt.missing_signatures else []
     own = [each for each in pending if each.encoded in signed]
     return Signed(receipt, own, len(records) - len(signed))

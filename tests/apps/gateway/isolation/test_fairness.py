@@ -38,6 +38,8 @@ async def test_oversized_headers_and_pipelines_end_their_connection(place):
     async with Gateway(place.settings()) as gateway:
         long = await connect(gateway, head + b"X: " + b"a" * limits.MAX_HEADER_BYTES)
         assert (await read_to_end(long)).startswith(b"HTTP/1.1 431")
+        many = await connect(gateway, head + b"X: a\r\n" * limits.MAX_HEADERS + b"\r\n")
+        assert (await read_to_end(many)).startswith(b"HTTP/1.1 431")
         assert await read_to_end(await connect(gateway, (head + b"\r\n") * 1_000)) == b""
         fine = await place.post(gateway, "models", None, X="a" * (limits.MAX_HEADER_BYTES - 999))
         assert fine.status == 200
