@@ -37,7 +37,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer, is_key_file, read_key_file
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.hexadecimal import digits_of
-from tallystick.texts.text_files import read_text, write_text
+from tallystick.texts.text_files import read_bytes, read_text, write_text
 from tallystick_ledger.config.settings import PREFIX, locate_problem, misspelt_variable, must_be
 from tallystick_ledger.config.text_files import decode_text, strip_lines
 from tallystick_ledger.config.toml_json_parsing import did_you_mean, parse_json, parse_toml
@@ -323,7 +323,7 @@ def _parse_profile(file: Path, text: str) -> dict[str, object]:
 
 def _read(path: Path) -> bytes:
     try:
-        return path.read_bytes()
+        return read_bytes(path)
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
 

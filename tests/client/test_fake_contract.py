@@ -103,10 +103,16 @@ class Scenario:
         )
 
         async def history(account, **options):
-            return [each async for each in client.history(account, page_size=4, **options)]
+            try:
+                return [each async for each in client.history(account, page_size=4, **options)]
+            except ts.LookupFailed as error:
+                return error.code
 
         async def newest(account, signer):
-            return (await client.history.page(account, page_size=2, signer=signer)).records
+            try:
+                return (await client.history.page(account, page_size=2, signer=signer)).records
+            except ts.LookupFailed as error:
+                return error.code
 
         async def resumed(account):
             page = partial(client.history.since, account, page_size=2, signer=self.auditor)

@@ -6,6 +6,7 @@ from pathlib import Path
 from tallystick.errors import ConfigurationError
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
+from tallystick.texts.text_files import read_bytes
 from tallystick_admin.backup.archive.missing_records import SignedTreeHead, read_tree_head
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.errors import ProofError, SavedTextError, UnknownNodesError
@@ -40,7 +41,7 @@ def read_signed(paths: Iterable[Path], history: History) -> list[SignedTreeHead]
     for path in paths:
         try:
             found.append(
-                read_tree_head(str(path), parse_sent(path.read_bytes(), parse_signed), history)
+                read_tree_head(str(path), parse_sent(read_bytes(path), parse_signed), history)
             )
         except OSError as error:
             raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error

@@ -13,6 +13,7 @@ from tallystick_core import Applied
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.proof_files import parse_sent
+from tallystick.texts.text_files import read_bytes
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.backup.archive.check import Trusted, audit_backup
 from tallystick_admin.backup.archive.files import Backup, is_backup
@@ -424,7 +425,7 @@ def _audit_backup(
 
 
 def _origin_in_signed(path: Path) -> str:
-    read = parse_sent(path.read_bytes(), parse_signed)
+    read = parse_sent(read_bytes(path), parse_signed)
     return Checkpoint.parse((read if isinstance(read, Note) else read.checkpoint).text).origin
 
 

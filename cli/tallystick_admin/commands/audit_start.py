@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tallystick.errors import InvalidArgument
+from tallystick.texts.text_files import read_bytes
 from tallystick_admin.backup.archive.check import Trusted, signed_start
 from tallystick_admin.backup.archive.files import Backup, BackupError
 from tallystick_cli.support.output import CommandFailed
@@ -34,7 +35,7 @@ def save_progress(path: Path | None, number: int, name: bytes) -> None:
 def resumed_start(backup: Backup, path: Path) -> Trusted:
     """Returns the last snapshot that an earlier audit has verified and saved in `path`, if any."""
     try:
-        saved = json.loads(path.read_bytes())
+        saved = json.loads(read_bytes(path))
         number, name = int(saved["epoch"]), bytes.fromhex(saved["name"])
     except FileNotFoundError:
         return Trusted()

@@ -20,7 +20,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument, RecordRefused
 from tallystick.limits import MEMBERS_EVERY_S
 from tallystick.profile import load_profile
 from tallystick.texts.escaping import for_terminal
-from tallystick.texts.text_files import write_text
+from tallystick.texts.text_files import read_bytes, write_text
 from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes, authorities_in, parse_ca_bundle
 from tallystick_admin.commands.error_conversion import command_errors
@@ -240,7 +240,7 @@ def _was_named(opened: Session, authority: x509.Certificate) -> bool:
 
 
 def _read_one(path: Path) -> x509.Certificate:
-    found = parse_ca_bundle(path.read_bytes())
+    found = parse_ca_bundle(read_bytes(path))
     if len(found) > 1:
         raise InvalidArgument(
             f"{path} has {len(found)} certificates.", advice="Pass a file with only one of them."

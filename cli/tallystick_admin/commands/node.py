@@ -14,7 +14,7 @@ from typing import Annotated
 import typer
 
 import tallystick_node.structlog_without_rich  # noqa: F401 - before any module that logs
-from tallystick.texts.text_files import write_text
+from tallystick.texts.text_files import read_bytes, write_text
 from tallystick_admin import pki
 from tallystick_admin.addresses import read_places, settings
 from tallystick_admin.backup.audit.replay import NodeBlocks, write_log
@@ -129,7 +129,7 @@ def init(
 ) -> None:
     """Initialise a node from the genesis file, in the directory that holds its keys."""
     try:
-        content = genesis.read_bytes()
+        content = read_bytes(genesis)
         places = read_places(host, _genesis_raft_ids(content)) if host else {}
         text = settings(raft_id, places) if raft_id in places else ""
         if text and (directory / CONFIG_FILE).exists():

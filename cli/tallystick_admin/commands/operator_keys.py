@@ -17,7 +17,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY, find_profile, load_profile
 from tallystick.reading.powers import Powers
 from tallystick.texts.escaping import for_terminal
-from tallystick.texts.text_files import read_json, read_text, write_text
+from tallystick.texts.text_files import read_bytes, read_json, read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.newcomer import assign_key, new_operator
 from tallystick_cli.support.formatting import counted
@@ -172,7 +172,7 @@ def _key_setting(folder: Path, key_file: Path) -> Path:
     """
     if key_file.is_relative_to(folder):
         return key_file.relative_to(folder)
-    copy, content = folder / KEYS_DIRECTORY / key_file.name, key_file.read_bytes()
+    copy, content = folder / KEYS_DIRECTORY / key_file.name, read_bytes(key_file)
     if key_file.parent != folder.parent or (copy.exists() and copy.read_bytes() != content):
         return key_file
     copy.parent.mkdir(mode=0o700, exist_ok=True)

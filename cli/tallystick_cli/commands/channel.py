@@ -28,6 +28,7 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick.resources.channels import DEFAULT_CHALLENGE_S, Channel, Redeemed, id_in
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.hexadecimal import bytes_of
+from tallystick.texts.text_files import read_bytes, read_stream
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.options import (
@@ -442,7 +443,7 @@ def _parse_hex(text: str, size: int, what: str) -> bytes:
 
 def _read(path: Path) -> bytes:
     try:
-        return path.read_bytes()
+        return read_bytes(path)
     except OSError as error:
         raise CommandFailed(f"Failed to read {path}: {error.strerror}.") from error
 
@@ -451,7 +452,9 @@ def _voucher_lines(vouchers: list[str]) -> list[str]:
     if vouchers != ["-"]:
         return vouchers
     try:
-        return decode_text(typer.get_binary_stream("stdin").read()).split()
+        return decode_text(read_stream(typer.get_binary_stream("stdin"))).split()
+    except OSError as error:
+        raise InvalidArgument(f"Failed to read standard input: {error.strerror}.") from error
     except SavedTextError as error:
         raise InvalidArgument(f"Failed to read standard input: {error}.") from error
 

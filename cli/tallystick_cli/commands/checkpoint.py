@@ -7,7 +7,7 @@ import typer
 
 from tallystick.errors import ConfigurationError, LedgerForked, LedgerRestored
 from tallystick.texts.proof_files import parse_sent
-from tallystick.texts.text_files import write_text
+from tallystick.texts.text_files import read_bytes, write_text
 from tallystick_cli.support.options import JsonOption, ProfileOption, session
 from tallystick_cli.support.output import CommandFailed, Report
 from tallystick_ledger.errors import ProofError, SavedTextError
@@ -95,7 +95,7 @@ def _load_checkpoint(file: Path, history: History) -> Note | None:
         ConfigurationError: The file is unreadable or is not a checkpoint of this ledger.
     """
     try:
-        note = parse_sent(file.read_bytes(), Note.parse)
+        note = parse_sent(read_bytes(file), Note.parse)
         history.check(note)
     except FileNotFoundError:
         return None

@@ -16,13 +16,13 @@ from typing import Annotated, Any
 import typer
 
 from tallystick.building.references import reference_number
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.posting import OF_RECORDS
 from tallystick.texts.timestamps import format_instant
 from tallystick_cli.support.charge_descriptions import Bills
-from tallystick_cli.support.formatting import counted
+from tallystick_cli.support.formatting import listed
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Table, print_json
 from tallystick_cli.support.posted_records import readable_record
@@ -125,6 +125,12 @@ def history(
         )
         names = Names.of(opened)
         writer = RecordWriter(account_id, names, period.zone, is_raw=raw, bills=Bills(opened))
+        if opened.client.accounts.get(account_id) is None:
+            raise LookupFailed(
+                f"Account {account} not found, or not visible to this key.",
+                advice="Pass its owner's key with -k. For your own dealings with that account, run "
+                f"`tallystick history YOUR_ACCOUNT --counterparty {account}`.",
+            )
         if follow:
             _follow_history(opened, writer, wanted, matches, as_json=options.as_json)
             return
@@ -138,12 +144,9 @@ def history(
         records = list(islice(filter(matches, found), min(limit + 1, sys.maxsize)))
         has_more = len(records) > limit
         records = records[:limit]
-        said = f"{counted(len(records), 'record')}."
-        if has_more:
-            said = f"The {'oldest' if oldest else 'newest'} {len(records)}; more with -n."
         options.report(
             {"records": [entry_data(record) for record in records], "more": has_more},
-            said,
+            listed(len(records), "record", has_more=has_more, oldest=oldest),
             table=writer.table(records),
         )
 

@@ -5,7 +5,7 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.errors import InvalidArgument, ProtocolError
+from tallystick.errors import InvalidArgument, LookupFailed, ProtocolError
 from tallystick.texts.address_book import AddressBook
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_cli.support.formatting import counted
@@ -38,7 +38,7 @@ def rows(
     """List the raw rows of a ledger state table. Shows raw IDs, and amounts in minor units.
 
     A unit's issuer can list all accounts in the unit, but other owners' balances are hidden. With
-    --json they are 0, and the row's `hidden` lists their fields.
+    --json they are null, and the row's `hidden` lists their fields.
     """
     if kind not in _KINDS:
         raise InvalidArgument(f"Unknown state table: {kind!r}.", advice=f"Use {', '.join(_KINDS)}.")
@@ -55,6 +55,8 @@ def rows(
             known = {name: digits for digits, name in names.items()}
             keys = [_parse_key(row_type, known.get(text, text)) for text in ids]
             found = opened.client.rows.get(row_type, keys)
+            if missing := [text for text, row in zip(ids, found, strict=True) if row is None]:
+                raise LookupFailed(f"Not found, or not visible to this key: {', '.join(missing)}.")
         else:
             try:
                 unit_id = opened.book.unit(unit) if unit else None
@@ -73,7 +75,7 @@ def rows(
         data, hidden = record_json(row), READERS[row.TABLE].hidden if row in partly_visible else ()
         named = {name: names.get(str(value), value) for name, value in data.items()}
         texts.append(format_fields(named | dict.fromkeys(hidden, HIDDEN)))
-        fields.append(data | {"hidden": [*hidden]} if hidden else data)
+        fields.append(data | dict.fromkeys(hidden) | {"hidden": [*hidden]} if hidden else data)
     table = Table((kind,), [(text,) for text in texts])
     options.report({"rows": fields}, f"{counted(len(fields), 'row')}.", table=table)
 

@@ -199,6 +199,8 @@ def _build_report(
             done = f"waiting for {counted(receipt.missing_signatures, 'more operator')}"
         plural = "" if header.record_count == 1 else "s"
         summary = f"{header.record_count} record{plural}, {done}."
+    if header.record_count > _SHOWN:
+        summary += f" The first {_SHOWN} are shown; --json has all."
     return Report(
         data,
         summary,

@@ -19,7 +19,7 @@ from tallystick.reading.audit_log import AuditRead, OperatorAct, ReadsPage
 from tallystick.texts.address_book import AddressBook
 from tallystick.texts.timestamps import format_instant
 from tallystick_cli.commands.show import record_data, record_line
-from tallystick_cli.support.formatting import counted, moment
+from tallystick_cli.support.formatting import listed, moment
 from tallystick_cli.support.keyring import key_name, resolve_key
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report, Table, json_fields
@@ -92,7 +92,9 @@ def reads(
             "until_ns": period.to_ns if until else 0,
             "oldest_first": oldest,
         }
-        trails = [fetch_audit_log(opened, each, limit, wanted) for each in opened.client.endpoints]
+        trails = [
+            fetch_audit_log(opened, each, limit + 1, wanted) for each in opened.client.endpoints
+        ]
         options.print(_build_report(opened, trails, limit, period, oldest=oldest))
 
 
@@ -110,7 +112,8 @@ def operators(
     with options.session() as opened:
         names = Names.of(opened)
         acts = opened.client.trail.operators(oldest_first=oldest)
-        found = list(islice(operator_records(acts, names, period, oldest=oldest), limit))
+        records = operator_records(acts, names, period, oldest=oldest)
+        found, has_more = list(islice(records, limit)), next(records, None) is not None
         shown, piped = [], []
         for data, phrase in found:
             number, operator, signer = (str(data[name]) for name in _COLUMNS)
@@ -119,8 +122,8 @@ def operators(
             who = _abbreviate_key(key_name(opened.directory, PublicKey(bytes.fromhex(signer))))
             shown.append((number, time, operator, who, phrase))
     options.report(
-        {"records": [data for data, _ in found]},
-        f"{counted(len(found), 'record')}.",
+        {"records": [data for data, _ in found], "more": has_more},
+        listed(len(found), "record", has_more=has_more, oldest=oldest),
         table=Table(
             ("number>", f"time, {period.zone}", "operator>", "key", "what"), shown, piped=piped
         ),
@@ -203,7 +206,8 @@ def _build_report(
         raise errors[-1]
     each_node = [[(page.raft_id, read) for read in found] for page, found in answers]
     merged = merge(*each_node, key=lambda each: each[1].timestamp_ns, reverse=not oldest)
-    shown = list(islice(merged, limit))
+    shown, has_more = list(islice(merged, limit)), next(iter(merged), None) is not None
+    said = listed(len(shown), "read", has_more=has_more, oldest=oldest)
     rows, piped = [], []
     asked = replace_ids_with_names([read.asked for _, read in shown], opened.book)
     for (node, read), text in zip(shown, asked, strict=True):
@@ -219,8 +223,9 @@ def _build_report(
         {
             "reads": [{"node": node, **_entry_json(read)} for node, read in shown],
             "nodes": [each.data() for each in trails],
+            "more": has_more,
         },
-        " ".join((f"{counted(len(shown), 'read')}.", *_gap_warnings(opened, trails))),
+        " ".join((said, *_gap_warnings(opened, trails))),
         [
             (f"node {page.raft_id}", f"complete since {moment(page.complete_since_ns)}")
             for page, _ in answers

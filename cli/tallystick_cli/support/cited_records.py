@@ -6,8 +6,6 @@ these functions search the histories of the accounts in the address book.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
-from typing import Final
 
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
@@ -22,9 +20,6 @@ from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.records import Capture, Meter, Raw, Record, ServedUsage, Transfer
 from tallystick_ledger.results import Effect
 from tallystick_ledger.state_rows import AccountRow
-
-# Histories are read one at a time, so this limit keeps commands fast on a large ledger.
-_MAX_SEARCHED_ACCOUNTS: Final = 100
 
 
 def cited_account(
@@ -91,7 +86,7 @@ def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryR
 def _own_accounts(opened: Session) -> list[AccountId]:
     signer = opened.client.signer
     noted = _filter_owned(opened, [entry.id for entry in opened.book.accounts.values()], signer)
-    rows = islice(opened.client.rows(AccountRow, signer=signer), _MAX_SEARCHED_ACCOUNTS)
+    rows = opened.client.rows(AccountRow, signer=signer)
     listed = try_read(lambda: [row.account for row in rows if row.owner == signer.principal], [])
     return list(dict.fromkeys([*noted, *listed]))
 

@@ -9,6 +9,13 @@ from tallystick_ledger.ids import NS_PER_S
 _DAY_NS: Final = 86_400 * NS_PER_S
 
 
+def listed(count: int, noun: str, *, has_more: bool, oldest: bool) -> str:
+    """Returns the summary of a list that `--limit` may have cut short."""
+    if has_more:
+        return f"The {'oldest' if oldest else 'newest'} {count}; more with -n."
+    return f"{counted(count, noun)}."
+
+
 def counted(count: int, noun: str) -> str:
     """Formats a count with its noun, such as "1 key" or "2 keys"."""
     return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -3,13 +3,14 @@
 from pathlib import Path
 
 from tallystick.errors import ConfigurationError
+from tallystick.texts.text_files import read_bytes
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 
 
 def read_genesis(path: Path) -> Genesis:
     try:
-        return Genesis.decode(path.read_bytes())
+        return Genesis.decode(read_bytes(path))
     except OSError as error:
         raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error
     except LedgerError as error:

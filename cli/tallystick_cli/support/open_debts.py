@@ -9,7 +9,6 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
 from typing import Final
 
 from tallystick.errors import ConnectionFailed
@@ -190,7 +189,7 @@ def memberships(
     """Yields each of the signer's deferred accounts that settles into `account`, after the netting
     state of its unit.
     """
-    own = islice(opened.client.rows(AccountRow, deadline_s=deadline_s), _PAGE_RECORDS)
+    own = opened.client.rows(AccountRow, deadline_s=deadline_s)
     for unit in {row.unit for row in own if row.flags & AccountFlags.DEFERRED}:
         if state := opened.client.netting.get(unit, deadline_s=deadline_s):
             members = (each for each in state.members if each.settlement_account == account)

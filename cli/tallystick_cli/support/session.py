@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from typing import Final, TextIO, TypeAlias
 
@@ -121,9 +121,9 @@ class Session:
             self.find_unit(symbol)
 
     def own_accounts(self) -> list[AccountRow]:
-        """Returns up to 1,000 accounts of the signer, or none if its key cannot read accounts."""
+        """Returns the signer's accounts, or none if its key cannot read accounts."""
         with suppress(AccessDenied, ConfigurationError):
-            return [*islice(self.client.rows(AccountRow), limits.MAX_PAGE_RECORDS)]
+            return [*self.client.rows(AccountRow)]
         return []
 
     def open_accounts(self, unit: UnitId) -> list[AccountId]:

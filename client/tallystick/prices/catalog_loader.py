@@ -21,6 +21,7 @@ from tallystick.prices.import_helpers import ImportPolicy
 from tallystick.prices.limits import MAX_BOOK_BYTES
 from tallystick.prices.litellm import import_litellm
 from tallystick.prices.price_table_import import Seller, import_table, is_table
+from tallystick.texts.text_files import read_bytes
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 
@@ -57,8 +58,7 @@ def open_book(
             read.
     """
     try:
-        with path.open("rb") as file:
-            packed = file.read(MAX_BOOK_BYTES + 1)
+        packed = read_bytes(path, MAX_BOOK_BYTES)
     except OSError as error:
         raise BookUnreadable(f"Failed to read {path}: {error.strerror}.") from error
     book = import_book(_decompress(packed), policy, seller)

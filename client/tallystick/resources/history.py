@@ -13,7 +13,7 @@ from dataclasses import replace
 
 import tallystick.reading.changes  # noqa: F401 - or the event loop would import it
 from tallystick import limits
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.change_pages import ChangePage, ChangeQuery, CursorPage
 from tallystick.reading.cursors import Cursor, Restore, combine, parse_cursor
@@ -28,11 +28,13 @@ from tallystick.reading.ledger_records import creator_keys, record_pages, with_c
 from tallystick.reading.pagination import Paged
 from tallystick.reading.reused_references import ReferenceUses, RepeatedReference, reference_filter
 from tallystick.reading.stream_postings import StreamPostings
+from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import Rows
 from tallystick.transport.nodes import GET_BLOCKS, LIST_RECORDS
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey
 from tallystick_ledger.limits import ID_BYTES, MAX_U64
+from tallystick_ledger.records import Kind
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AccountRow
 from tallystick_proto.v1 import ledger_pb2
@@ -41,8 +43,8 @@ from tallystick_proto.v1 import ledger_pb2
 class History(Resource):
     """Lists and watches the records of accounts.
 
-    Requires a key of the account's owner, or an AUDIT key. Other keys see an empty history, as if
-    the account did not exist, and `changes` and `since` raise. `wanted` is an optional filter.
+    Requires a key of the account's owner, or an AUDIT key. With any other key, reading raises an
+    error, as if the account did not exist. `wanted` is an optional filter.
     """
 
     def __call__(
@@ -121,6 +123,7 @@ class History(Resource):
 
         Raises:
             AccessDenied: The key is not registered, not active, or not allowed to read accounts.
+            LookupFailed: The account does not exist, or the key cannot read it.
             ProtocolError: A node rejected the request, for example because of an invalid page
                 token.
             ConnectionFailed: No node responded.
@@ -137,6 +140,16 @@ class History(Resource):
             with_conts=with_conts,
         )
         answer = await self._connection.call(LIST_RECORDS, request, signer, deadline_s)
+        # A payee may look for its mandates in an account that it cannot read.
+        is_for_mandate = wanted is not None and {*wanted.kinds} == {Kind.MANDATE, Kind.MANDATE_END}
+        if not (answer.records or answer.page_token or page_token or is_for_mandate):
+            # Nodes answer alike for an empty history and for a hidden one.
+            accounts = Accounts(self._connection)
+            row = await accounts.get(account, stale=stale, signer=signer, deadline_s=deadline_s)
+            if row is None:
+                raise LookupFailed(
+                    f"Account {account.hex()} not found, or not visible to this key."
+                )
         return decode_page(answer, with_conts=with_conts)
 
     def of_ledger(
@@ -213,7 +226,8 @@ class History(Resource):
             Each repeated reference with all of its uses, oldest first.
 
         Raises:
-            AccessDenied, ProtocolError, ConnectionFailed, InvalidArgument: See `page`.
+            AccessDenied, LookupFailed, ProtocolError, ConnectionFailed, InvalidArgument: See
+                `page`.
         """
         found = [self._ids.account(account) for account in accounts]
         uses, part = ReferenceUses(found), reference_filter(since_ns, until_ns)
@@ -255,7 +269,7 @@ class History(Resource):
             ConnectionFailed: No majority was reachable within the client's `read_deadline_s`.
             LedgerRestored: A restore discarded log that the watch had passed. Undo what came after
                 the error's `last_sequence`, and watch from `last_sequence + 1`.
-            InvalidArgument: An argument is invalid.
+            InvalidArgument: An argument is invalid, or the key cannot read the account.
         """
         called_ns = self._connection.environment.now_ns()
         if not 0 <= from_sequence <= MAX_U64:
@@ -275,6 +289,7 @@ class History(Resource):
                 cursor = await changes.end_at(called_ns, query.key, deadline_s)
         async with aclosing(changes.follow(query, cursor, deadline_s)) as pages:
             async for page in pages:
+                page.require_readable()
                 if records := [each for _, each in page.entries if each.sequence >= from_sequence]:
                     yield records
 

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any, Final, Protocol, TypeVar
 
 from tallystick.client import Client
-from tallystick.errors import AccessDenied, ProtocolError, TallystickError, UnknownKey
+from tallystick.errors import AccessDenied, LookupFailed, ProtocolError, TallystickError, UnknownKey
 from tallystick.keys.keyfile import Signer
 from tallystick.limits import DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
@@ -263,12 +263,9 @@ class ChargeReader:
                     signer=signer,
                     deadline_s=_DEADLINE_S,
                 )
-                # A key that may not read an account sees an empty history.
-                is_visible = page.records or self.client.accounts.get(account, signer=signer)
-            except (AccessDenied, UnknownKey):
-                is_visible = None
-            if not is_visible:
-                raise OldChargesUnreadable(f"The key of account {account.hex()} cannot read it.")
+            except (AccessDenied, LookupFailed, UnknownKey) as error:
+                reason = f"The key of account {account.hex()} cannot read it."
+                raise OldChargesUnreadable(reason) from error
             self._records += max(len(page.records), 1)
             yield from page.records
             if not (token := page.page_token):

@@ -1,10 +1,11 @@
-"""Reads text files with size limits, and writes them atomically.
+"""Reads files with size limits, and writes them atomically.
 
 Reads decode with `tallystick_ledger.config.text_files`, and their errors name the file. A write
 leaves either the old file or the new one, even after a power failure. Commands hold a file's lock
 while they modify it.
 """
 
+import errno
 import secrets
 import shutil
 import stat
@@ -12,7 +13,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, BinaryIO, Final, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick_ledger.config.text_files import decode_text
@@ -24,6 +25,20 @@ from tallystick_proto.file_locks import holding_lock
 # Larger than any handwritten file.
 MAX_BYTES: Final = 16 << 20
 _T = TypeVar("_T")
+
+
+def read_bytes(path: Path, max_bytes: int = MAX_BYTES) -> bytes:
+    """Reads a file. Raises `OSError` if that fails, or if it has more than `max_bytes`."""
+    with path.open("rb") as file:
+        return read_stream(file, max_bytes)
+
+
+def read_stream(stream: BinaryIO, max_bytes: int = MAX_BYTES) -> bytes:
+    """Reads to the end of a stream. Raises `OSError` if it has more than `max_bytes`."""
+    data = stream.read(max_bytes + 1)
+    if len(data) > max_bytes:
+        raise OSError(errno.EFBIG, f"the file is larger than {max_bytes:,} bytes")
+    return data
 
 
 def read_text(
@@ -143,11 +158,7 @@ def _read(
     path: Path, parse: Callable[[bytes], _T], max_bytes: int, error_type: type[TallystickError]
 ) -> _T:
     try:
-        with path.open("rb") as file:
-            data = file.read(max_bytes + 1)
-        if len(data) > max_bytes:
-            raise SavedTextError(f"the file is larger than {max_bytes:,} bytes")
-        return parse(data)
+        return parse(read_bytes(path, max_bytes))
     except OSError as error:
         raise error_type(f"{path} cannot be read: {error.strerror}.") from error
     except SavedTextError as error:

@@ -61,7 +61,7 @@ def test_an_issuer_is_told_which_amounts_are_hidden(do, run):
         rows = do(f"rows account {selection} -k alice")["rows"]
         (hidden,) = (row for row in rows if "hidden" in row)
         assert hidden["account"] == do("account show shop")["account"]
-        assert (hidden["hidden"], hidden["credits_posted"]) == (AMOUNTS, 0)
+        assert (hidden["hidden"], hidden["credits_posted"]) == (AMOUNTS, None)
     shop, unused, _ = run("rows", "account", "shop", "unused", "-k", "alice").out.splitlines()
     assert (re.findall(r"(\w+)=hidden", shop), "hidden" in unused) == (AMOUNTS, False)
     assert "hidden" not in str(do("rows account --unit USD -k audit"))
@@ -74,7 +74,7 @@ def test_the_debts_of_others_are_hidden_and_not_zero(do, run):
     do("transfer tab slate 3 IOU", "principal new carol")
     assert "open, gross hidden, net hidden" in run("netting", "show", "IOU", "-k", "carol").out
     shown = do("netting show IOU -k carol")
-    assert (shown["open_gross"], "open_gross" in shown["hidden"]) == ("0", True)
+    assert (shown["open_gross"], "open_gross" in shown["hidden"]) == (None, True)
     assert do("netting show IOU --account tab -k bob")["hidden"] == ["pairs"]
     for reader in ("-k alice", "--account shop -k alice", "--account slate -k bob"):
         assert "hidden" not in do(f"netting show IOU {reader}")

@@ -57,7 +57,7 @@ def test_reads_from_all_nodes_are_merged_and_shown_with_names(tmp_path: Path) ->
     told = f"ListRecords account=till principal=alice counterparty={'0f' * 16}"
     assert [row[3] for row in report.table.rows[1:3]] == [told, f"{told}: refused"]
     assert report.summary == (
-        "4 reads. Reads served by node3:1 are missing: Nobody there. "
+        "The newest 4; more with -n. Reads served by node3:1 are missing: Nobody there. "
         "The profile names only 3 of 4 nodes."
     )
     assert report.data["nodes"][2] == {"address": "node3:1", "error": "CONNECTION_FAILED"}

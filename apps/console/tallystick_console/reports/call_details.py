@@ -96,7 +96,7 @@ class CallReader:
             return None
         # No counterparty: an answer that refunds only a grant is not in the customer's history.
         wanted = HistoryFilter(_DISPUTES, Outcome.EXECUTED, None, None, *span_ns)
-        for entry in islice(self._history(wanted), limits.MAX_SEARCHED_RECORDS):
+        for entry in self._history(wanted):
             record = entry.record
             if isinstance(record, DisputeAnswer) and record.cited == charge.sequence:
                 answer = Amount(record.amount), entry.timestamp_ns

@@ -10,11 +10,11 @@ import typer
 from pydantic import ValidationError
 
 from tallystick import ConfigurationError
-from tallystick.texts.text_files import atomic_replace, locked
+from tallystick.texts.text_files import atomic_replace, locked, read_bytes
 from tallystick_cli.support.formatting import counted, moment
 from tallystick_cli.support.options import JsonOption
 from tallystick_cli.support.output import Report, Table
-from tallystick_gateway import revocations
+from tallystick_gateway import limits, revocations
 from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, Directory, keys_in
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.admin_tokens import ALL, AdminScope, AdminTokens
@@ -152,9 +152,9 @@ def _read(file: Path) -> list[Entry]:
     """Reads an export, or the bodies of webhook requests, one on each line."""
     found = list[Entry]()
     try:
-        with file.open("rb") as lines:
-            for fields in (json.loads(each) for each in lines if each.strip()):
-                found.append(Entry.model_validate(fields.get("data", fields)))
+        lines = read_bytes(file, limits.MAX_AUDIT_EXPORT_BYTES).splitlines()
+        for fields in (json.loads(each) for each in lines if each.strip()):
+            found.append(Entry.model_validate(fields.get("data", fields)))
     except OSError as error:
         raise ConfigurationError(f"Cannot read {file}: {error.strerror}.") from error
     except (ValueError, ValidationError, AttributeError, RecursionError) as error:

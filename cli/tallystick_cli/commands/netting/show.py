@@ -90,7 +90,9 @@ def show(
     summary = f"{unit} has {counted(len(state.members), 'member')} that this key may see."
     if "windows" in hidden:
         summary += " Pass a member's key with -k NAME."
-    data = _state_json(state) | _members_json(debts, sums) | ({"hidden": hidden} if hidden else {})
+    data = _state_json(state) | _members_json(debts, sums)
+    if hidden:
+        data |= dict.fromkeys(hidden) | {"hidden": hidden}
     options.print(Report(data, summary, facts, table, commands=commands))
 
 

@@ -13,7 +13,7 @@ from tallystick.errors import ConnectionFailed, InvalidArgument
 from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
-from tallystick.texts.text_files import read_text, write_text
+from tallystick.texts.text_files import read_bytes, read_text, write_text
 from tallystick.texts.timestamps import format_instant
 from tallystick_cli.commands.receipt.comparison import compare_receipts
 from tallystick_cli.commands.receipt.labels import ProvedLabels, proved_labels
@@ -409,7 +409,7 @@ def _read(file: Path) -> tuple[SignedReceipt, str]:
         CommandFailed: The file is not a complete receipt.
     """
     try:
-        read = parse_sent(file.read_bytes(), SignedReceipt.parse)
+        read = parse_sent(read_bytes(file), SignedReceipt.parse)
         origin = Checkpoint.parse(read.checkpoint.text).origin
     except OSError as error:
         raise InvalidArgument(f"Failed to read {file}: {error.strerror}.") from error

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.proof_files import parse_sent
+from tallystick.texts.text_files import read_bytes
 from tallystick_cli.support.output import CommandFailed
 from tallystick_ledger.errors import ProofError, SavedTextError
 from tallystick_ledger.governance.members_file import History
@@ -83,7 +84,7 @@ def _read_proofs(
 ) -> tuple[list[SignedTree], list[Exception]]:
     """Returns a tree for each signed checkpoint in a file, and the errors of its invalid proofs."""
     try:
-        texts = parse_sent(path.read_bytes(), split_proofs)
+        texts = parse_sent(read_bytes(path), split_proofs)
     except OSError as error:
         raise InvalidArgument(f"Failed to read {path}: {error.strerror}.") from error
     except SavedTextError as error:
