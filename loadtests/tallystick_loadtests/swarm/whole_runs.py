@@ -17,7 +17,11 @@ STALLED_S: Final = 3.0
 
 
 @contextmanager
-def counting_interruption(environment: Any, request_type: str, name: str) -> Iterator[None]:  # noqa: ANN401
+def counting_interruption(
+    environment: Any,  # noqa: ANN401 - locust's own
+    request_type: str,
+    name: str,
+) -> Iterator[None]:
     """Reports a request that the end of the run interrupts.
 
     After `STALLED_S`, it is a failure. Before, it counts under `INTERRUPTED`, so that its partial
