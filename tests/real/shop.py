@@ -58,7 +58,6 @@ def open_shop(home: Path, **upstreams: str) -> Iterator[RealGateway]:
     for name, upstream in upstreams.items():
         prices = PRICES if _CAPS[name] else {"input": PRICES["input"]}
         terms = {"max_output": _CAPS[name], "prices": prices}
-        terms |= {"wait_for_usage": False} if name == "long" else {}
         routes[name] = Route.model_validate({"upstream": upstream} | terms)
     with processes.ledger(home, 1):
         seller = Signer(processes.SHOP, processes.whose(home, "shop"))

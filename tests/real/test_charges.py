@@ -134,7 +134,8 @@ def test_cancelled_call_costs_at_most_prompt_plus_generated_tokens(shop, llama, 
     calls.post(llama.url, api, calls.text_request(api, text, 1))
     prompt = total_usage(llama.take_tasks()).prompt
     generated = max(0, cancelled.context + 1 - prompt)
-    assert 0 < charge <= cost_nano(Usage(prompt, 0, generated)), (prompt, generated)
+    assert charge <= cost_nano(Usage(prompt, 0, generated)), (prompt, generated)
+    assert bool(charge) == stream
 
 
 @pytest.mark.extended

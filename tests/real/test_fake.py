@@ -152,14 +152,12 @@ async def test_fake_matches_real_server_for_embeddings(embedding_server, fake):
 async def test_fake_matches_ollama_for_a_chat_that_exceeds_its_context(tmp_path):
     def observe(server):
         with calls.connect(server.url.removesuffix("/v1")) as client:
-            before = client.get("/api/ps").json()
             events = documents(client.post("/v1/messages", json=body))
-            (loaded,) = client.get("/api/ps").json()["models"]
             counters = "/tokenize", "/v1/messages/count_tokens"
             statuses = [client.post(path, json=body).status_code for path in counters]
         guess, counted = find(events, "input_tokens")
         assert 0.9 * context < counted <= context
-        return before, loaded["name"], loaded["context_length"], guess, statuses
+        return guess, statuses
 
     turns = [{"role": each, "content": "cat " * 10} for each in ("user", "assistant")] * 100
     body = calls.text_request(MESSAGES, "", 2, stream=True, messages=turns[:-1])

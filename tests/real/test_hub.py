@@ -142,9 +142,9 @@ def stop_stream(shop, llama, api, body, chunks):
     probe = {"stream": False, "cache_prompt": True, "max_tokens": 1, "max_output_tokens": 1}
     calls.post(llama.url, api, body | probe)
     prompt = total_usage(llama.take_tasks()).prompt
-    cached = prompt - 1 if api == calls.MESSAGES else 0  # that API ignores `cache_prompt`
+    prompt *= api in {calls.CHAT, calls.MESSAGES}  # only these have a count before the usage
     words = len("".join(received).split())  # an estimate counts the last word as one token
-    assert charge >= cost_nano(Usage(prompt - cached, cached, words)), (api, body, prompt, received)
+    assert charge >= cost_nano(Usage(0, prompt, words)), (api, body, prompt, received)
 
 
 def finish_call(shop, llama, api, body):

@@ -134,7 +134,6 @@ def test_an_unfinished_call_costs_no_more(shop, server, api, prompt, load, token
         return
     if (server, end) != (LLAMA, LEAVES):  # there the gateway reads on for the cache hit
         assert unfinished % OUTPUT_MODULUS < finished % OUTPUT_MODULUS, "it was not cut short"
-    assert unfinished <= 1.15 * finished
-    # Only a rebate may make the prompt much cheaper, and only llama.cpp has a cache price.
-    is_rebated = server == LLAMA and prompt == FITS and end != LEAVES
-    assert unfinished >= finished * (0.07 if is_rebated else 0.7)
+    assert unfinished <= finished
+    if (load, end) == (IDLE, LEAVES):  # the server could count the prompt
+        assert unfinished >= finished * 0.7

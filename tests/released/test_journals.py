@@ -11,7 +11,7 @@ from tests.released.programs import RELEASES, ROOT, python_sources
 
 from tallystick import HoldId, PrincipalId, parse_usage
 from tallystick_gateway.billing import hold_journal
-from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Rebate, RecordedUsage
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 
 pytestmark = pytest.mark.thorough
 
@@ -20,10 +20,10 @@ ESTIMATED = "GATEWAY_COUNTED"
 
 
 def write(path):
-    """Leaves a journal of three streams."""
+    """Leaves a journal of three streams. Runs only under 0.11.0."""
     journal = Journal(Path(path))
     journal.compact()
-    rebate = Rebate(PrincipalId(bytes(16)), parse_usage("cache_read=5"))
+    rebate = hold_journal.Rebate(PrincipalId(bytes(16)), parse_usage("cache_read=5"))
     for hold in HOLDS:
         journal.add(hold, OpenHold())
         journal.record(hold, RecordedUsage(parse_usage("input=5,output=1")), rebate)
@@ -40,10 +40,7 @@ def read(path):
     journal = Journal(Path(path))
     journal.compact()
     journal.close()
-    return [
-        [str(each.used.usage), each.used.source.name, each.rebate and str(each.rebate.prompt)]
-        for each in journal.open_holds.values()
-    ]
+    return [[str(each.used.usage), each.used.source.name] for each in journal.open_holds.values()]
 
 
 def in_0_11_0(function, path):
@@ -57,9 +54,9 @@ def in_0_11_0(function, path):
 def test_the_journal_of_0_11_0_is_charged_as_before(tmp_path):
     in_0_11_0(write, tmp_path / "journal")
     assert read(tmp_path / "journal") == [
-        ["input=5,output=3", ESTIMATED, "cache_read=5"],
-        ["input=5,output=4", ESTIMATED, None],
-        ["input=5,output=5", ESTIMATED, "cache_read=5"],
+        ["cache_read=5,output=3", ESTIMATED],
+        ["input=5,output=4", ESTIMATED],
+        ["cache_read=5,output=5", ESTIMATED],
     ]
 
 

@@ -26,6 +26,7 @@ from tallystick_gateway.apis.base import CAP_FIELDS, CHOICE_FIELDS, generated_te
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in, utf8_size
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.problems.errors import UpstreamError
+from tallystick_gateway.upstreams.client import BUFFERED_HEADER
 from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -49,19 +50,7 @@ _MAX_PREAMBLE_EVENTS: Final = 8  # more may be output in a form that the proxy d
 # A hub keeps reading for `DRAIN_S` after its customer disconnects. The margin allows for delays.
 _UNDELIVERED_S: Final = limits.DRAIN_S + 3
 _MAX_PAUSE_S: Final = 1.0  # a longer pause may be a stall, which also delays the hub's disconnect
-_PROMPT_FIELDS: Final = (
-    "messages",
-    "prompt",
-    "input",
-    "system",
-    "instructions",
-    "content",
-    "text",
-    "output",
-)
-_WORD: Final = re.compile(r"\w{1,8}")  # also splits scripts without spaces
 # Generous rates, so that an honest hub's estimate is above the lower bounds.
-_WORDS_PER_TOKEN: Final = 4
 _EVENTS_PER_TOKEN: Final = 2
 _BYTES_PER_TOKEN: Final = 8
 
@@ -95,6 +84,7 @@ class _Call:
     """
 
     has_several_prompts: bool = False
+    is_buffered: bool = False
     status: int = _DISCONNECTED
     events: int = 0
     counted_events: int = 0
@@ -104,6 +94,7 @@ class _Call:
     is_llama: bool = False
     choices: set[str] = field(default_factory=set)
     usage: Json = field(default_factory=dict)
+    guess: Json = field(default_factory=dict)
     reports: int = 0
     outputs: int = 0
     first_report: Json = field(default_factory=dict)
@@ -132,7 +123,12 @@ class _Call:
         if self.status == _DISCONNECTED and (body.get("error") or outer.get("type") == "error"):
             self.status = 502
         found = body.get("usage") or body.get("tokens") or as_object(body.get("meta")).get("tokens")
-        if usage := _numbers(found):
+        usage = _numbers(found)
+        if outer.get("type") == "message_start" and "cache_read_input_tokens" not in usage:
+            self.guess = usage  # as at a hub, it counts only once the output is counted
+        elif usage:
+            if usage.get("output_tokens"):
+                self.usage = self.usage or self.guess
             # Anthropic's last event leaves out the prompt, or has zeros for it.
             self.usage |= {name: x for name, x in usage.items() if x or name not in self.usage}
             self.counted_events, self.reports = self.events, self.reports + 1
@@ -157,22 +153,17 @@ class _Call:
             return {name: count for name, count in usage.items() if name not in _OUTPUT}
         return usage if "output_tokens" in usage else {"completion_tokens": 0} | usage
 
-    def lower_bounds(self, request: Json) -> Json:
+    def lower_bounds(self) -> Json:
         """Returns what `reconcile` needs for a stream that was stopped or not fully counted."""
-        if self.events and self.usage.keys() == {"output_tokens"} and self.status == 200:
-            # llama.cpp omits `message_start` if the first token is only a part of a character.
-            return {
-                "uncounted": "prompt",
-                "min_output_tokens": self.usage["output_tokens"],
-                "min_prompt_tokens": _prompt_words(request) // _WORDS_PER_TOKEN,
-            }
+        bound = {"min_output_tokens": 0 if self.is_buffered else self.delivered.min_tokens}
+        if self.status == 200 and self.usage and self.counts() is None:
+            # Ollama ends a repetition with zeros. llama.cpp omits `message_start` if the first
+            # token is only a part of a character.
+            counted = self.usage.get("output_tokens")
+            return {"uncounted": "prompt"} | ({"min_output_tokens": counted} if counted else bound)
         is_short = time.monotonic() - self.started_at < limits.DRAIN_S
-        if not (self.events and self.has_text) or (self.status == 200 and is_short):
-            return {}
-        bounds = {"min_output_tokens": self.delivered.min_tokens}
-        if self.counts() is None:
-            bounds["min_prompt_tokens"] = _prompt_words(request) // _WORDS_PER_TOKEN
-        return bounds
+        is_stopped = self.events and self.has_text and not (self.status == 200 and is_short)
+        return bound if is_stopped else {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,6 +180,7 @@ class _Proxy:
         body = _parse(data)
         prompts = body.get("prompt")
         call = _Call(type(prompts) is list and len(prompts) > 1 and {*map(type, prompts)} != {int})
+        call.is_buffered = BUFFERED_HEADER in request.headers
         try:
             return await self._relay(request, data, call)
         finally:
@@ -201,7 +193,7 @@ class _Proxy:
                 "status": call.status,
                 "events": 0 if call.has_failed_early else call.events,
                 "usage": call.counts(),
-                **call.lower_bounds(body),
+                **call.lower_bounds(),
             }
             self._append(json.dumps(line))
 
@@ -275,21 +267,6 @@ def _output_limit(path: str, request: Json) -> int | None:
 def _is_failure(body: bytes) -> bool:
     """Whether a body is empty or a web page, as from a proxy in front of a failed server."""
     return body.lstrip()[:1] in {b"", b"<"}
-
-
-def _prompt_words(part: object, depth: int = 8) -> int:
-    """Counts the words of a request, without the model's own turns, which templates may shorten."""
-    if type(part) is str:
-        return sum(1 for _ in _WORD.finditer(part, 0, limits.MAX_ENCODED_BYTES))
-    fields = as_object(part)
-    if (
-        not (part and depth)
-        or fields.get("role") == "assistant"
-        or fields.get("type") == "reasoning"
-    ):
-        return 0
-    children = part if type(part) is list else [fields.get(name) for name in _PROMPT_FIELDS]
-    return sum(_prompt_words(each, depth - 1) for each in children)
 
 
 @asynccontextmanager

@@ -69,9 +69,6 @@ def reconcile(
     strict: Annotated[
         bool, typer.Option("--strict", help="Also exit with code 1 if a call was not checked.")
     ] = False,
-    wait_for_usage: Annotated[
-        bool, typer.Option("--wait-for-usage", help="Set this if you joined the hub with it.")
-    ] = False,
 ) -> None:
     """List calls that a provider served but that a hub did not pay, or paid differently.
 
@@ -98,7 +95,7 @@ def reconcile(
         options.report({"file": str(save_evidence), "receipts": count}, summary)
         return
     times = range(period.from_ns, period.to_ns)
-    calls = reconcile_calls(found, requests, times, waits_for_usage=wait_for_usage)
+    calls = reconcile_calls(found, requests, times)
     commission, gaps = compute_commission(found, period.to_ns), _gaps(calls, len(requests))
     report = _build_report(found, calls, commission, gaps, is_offline=bool(evidence))
     is_ok = report.data["ok"] = report.data["ok"] and not (strict and gaps)

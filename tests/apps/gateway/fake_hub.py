@@ -54,7 +54,7 @@ class Hub:
         per_million = (self.client.write_amount(x * 10**6, self.unit).split()[0] for x in prices)
         priced = {"prices": dict(zip(("input", "output"), per_million, strict=True))}
         routes = {
-            "m-small": Route(upstream=model.url, **{"max_output": 100} | priced | (route or {}))
+            "m-small": Route(**{"upstream": model.url, "max_output": 100} | priced | (route or {}))
         }
         terms = {"commission": "0", "shares_price_key": True} | terms
 

@@ -174,9 +174,9 @@ async def test_the_output_limit_is_logged_unless_a_field_may_override_it(tmp_pat
 async def test_only_a_stream_with_counted_output_may_lack_its_prompts_count(tmp_path):
     text = {"type": "content_block_delta", "delta": {"text": "北京"}}
     usage, end = {"type": "message_delta", "usage": {"output_tokens": 16}}, {"type": "message_stop"}
-    request = await logged(tmp_path, [text, usage, end], prompt="word " * 40)
+    request = await logged(tmp_path, [text, usage, end])
     assert (request.is_owed, request.is_interrupted) == (True, True)
-    assert (request.min_prompt_tokens, request.min_output_tokens) == (10, 16)
+    assert request.min_output_tokens == 16
     assert not (await logged(tmp_path, [text, end])).is_interrupted
 
 
@@ -186,9 +186,8 @@ async def test_an_interrupted_stream_has_lower_bounds_without_its_last_seconds(
 ):
     times = (tick / 8 + (stall_s if tick > 90 else 0) for tick in itertools.count())
     monkeypatch.setattr(log_proxy, "time", SimpleNamespace(monotonic=lambda: next(times)))
-    messages = [{"role": role, "content": "word " * 400} for role in ("user", "assistant")]
-    request = await logged(tmp_path, [{"choices": CHOICES[:1]}] * 100, messages=messages)
-    assert (request.min_prompt_tokens, request.min_output_tokens) == (100, min_output)
+    request = await logged(tmp_path, [{"choices": CHOICES[:1]}] * 100)
+    assert request.min_output_tokens == min_output
 
 
 @pytest.mark.parametrize("fields", [{"n_cmpl": 3}, {"n": 3.0}, {"n": 8, "n_cmpl": 3}])
@@ -208,3 +207,13 @@ async def test_choices_are_added_up_however_the_hub_asks_for_them(tmp_path, fiel
 async def test_the_count_of_one_choice_is_not_logged_as_the_calls(tmp_path, response, fields):
     request = await logged(tmp_path, response, **fields)
     assert (request.is_owed, request.has_output_count) == (True, False)
+
+
+async def test_neither_a_guess_nor_a_usage_of_zeros_is_logged_as_a_count(tmp_path):
+    start = {"type": "message_start", "message": {"usage": {"input_tokens": 900}}}
+    text = {"type": "content_block_delta", "delta": {"text": "word"}}
+    usage, end = {"type": "message_delta", "usage": {"output_tokens": 1}}, {"type": "message_stop"}
+    assert (await logged(tmp_path, [start, text])).usage is None
+    assert counts(await logged(tmp_path, [start, text, usage, end])) == (900, 1)
+    zeros = {"choices": CHOICES[:1], "usage": {"prompt_tokens": 0, "completion_tokens": 0}}
+    assert (await logged(tmp_path, zeros)).is_interrupted

@@ -5,7 +5,7 @@ import tomllib
 import pytest
 
 from tallystick.profile import write_profile
-from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
+from tallystick_gateway.settings import FILE_NAME, Route, Settings, as_toml
 
 TEXT = "".join(map(chr, range(33))) + "\x7f\"'\\e\\\x1b.#店🎉\u2028"
 URL = "http://127.0.0.1:1/v1"
@@ -17,7 +17,6 @@ ROUTE = {
     "max_output": 9,
     "prices": {"input": "0.15", "output": "free"},
     "stream_upstream": False,
-    "wait_for_usage": False,
     "cap_field": "max_tokens",
     "context_length": 7,
     "max_input": 6,
@@ -93,3 +92,10 @@ def test_invalid_payment_link_credit_is_rejected(tmp_path, credit):
 def test_a_profile_keeps_a_path_with_special_characters(tmp_path):
     write_profile(tmp_path / "p", endpoints=("a:1",), key='a\n"\\')
     assert tomllib.loads((tmp_path / "p").read_text())["key"] == 'a\n"\\'
+
+
+def test_deleted_settings_of_a_route_still_open():
+    route = {"upstream": "http://127.0.0.1:1/v1", "max_output": 9}
+    deleted = {"wait_for_usage": True, "probe_usage": False}
+    stored = Route.model_validate(route | deleted | {"upstreams": [route | deleted]})
+    assert stored == Route.model_validate(route | {"upstreams": [route]})

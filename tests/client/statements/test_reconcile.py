@@ -188,18 +188,21 @@ def estimate(hub, *lines):
 
 def test_stopped_streams_pass_if_they_are_paid_their_lower_bound(hub, run):
     estimate(hub, STOPPED, LONG_PROBE)
-    estimate(hub, STOPPED | {"events": 9_000, "min_prompt_tokens": 200, "min_output_tokens": 30})
+    estimate(hub, STOPPED | {"events": 9_000, "min_output_tokens": 30})
     estimate(hub, STOPPED | {"status": 502, "usage": {"input_tokens": 100}})
     estimate(hub, {"status": 499, "output": 12})  # a running count
+    estimate(hub, STOPPED | {"usage": {"input_tokens": 1_402}})  # which the hub may have missed
     hub.serve(hub.reserve(), **STOPPED)
-    assert verdict(run, "--strict") == (0, "Reconciled: 1 pending, 4 stopped.")
+    hub.serve(undelivered := hub.reserve(), **STOPPED)
+    hub.provider.holds.release(undelivered)
+    assert verdict(run, "--strict") == (0, "Reconciled: 1 pending, 6 stopped.")
 
 
 def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
+    counted = {"usage": {"input_tokens": 1_402}, "min_output_tokens": 1}
     expected = {
         estimate(hub, STOPPED | {"min_output_tokens": 36}): ("underpaid", "4000"),
-        estimate(hub, STOPPED | {"min_prompt_tokens": 1_401}): ("underpaid", "100"),
-        estimate(hub, STOPPED | {"usage": {"input_tokens": 1_402}}): ("underpaid", "200"),
+        estimate(hub, STOPPED | counted): ("underpaid", "200"),
         estimate(hub, STOPPED | {"events": 712}): ("underpaid", "260000"),
         estimate(hub, STOPPED, STOPPED): ("not_checked", None),
         estimate(hub, STOPPED, LONG_PROBE, LONG_PROBE): ("not_checked", None),
@@ -210,16 +213,17 @@ def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
     assert found(run(*RECONCILE, "--json")) == expected
 
 
-def test_few_completed_streams_count_as_stopped_unless_the_hub_waits_for_usage(hub, run):
+def test_few_completed_streams_may_be_paid_less_than_their_uncached_prompt(hub, run):
     completed = {"status": 200, "events": 50, "output": 50, "min_output_tokens": 5}
-    estimate(hub, completed)
+    raced = completed | {"prompt": 141}
+    estimate(hub, raced)
     assert verdict(run) == (1, "NOT RECONCILED: 1 underpaid.")
-    estimate(hub, STOPPED)
-    assert verdict(run, "--strict") == (0, "Reconciled: 2 stopped.")
-    estimate(hub, completed)
-    assert verdict(run) == (1, "NOT RECONCILED: 2 underpaid, 1 stopped.")
+    for _ in range(3):
+        estimate(hub, completed)
+    assert verdict(run, "--strict") == (0, "Reconciled: 4 stopped.")
+    estimate(hub, raced)
     estimate(hub, completed | {"min_output_tokens": 40})
-    assert verdict(run, "--wait-for-usage") == (1, "NOT RECONCILED: 1 underpaid, 3 stopped.")
+    assert verdict(run) == (1, "NOT RECONCILED: 3 underpaid, 3 stopped.")
 
 
 @pytest.mark.parametrize(
@@ -240,7 +244,7 @@ def test_a_line_without_counts_hides_neither_other_lines_nor_a_stream(hub, run):
     hub.serve(hold, usage=None)
     hub.serve(hold, output=11)
     hub.capture(hold, input=100, output=10)
-    hub.serve(cut, usage=None, status=499, events=500)
+    hub.serve(cut, usage=None, status=499, events=600)
     hub.serve(probed, usage=None, suffix="-probe", events=3)
     for each in (cut, probed):
         hub.provider.holds.release(each)

@@ -221,11 +221,28 @@ class ResponseReader(ResponseParser):
             self.failed_in_stream = True
             raise upstream_error(self._request.route, self._request.model, self._body)
         self._note_reason(reason or self._body.get("status"))
+        # Ollama calls a repetition `completed` too, but counts nothing in its usage.
+        self.has_finish_reason = bool(reason) or not usage
         items = objects_in(self._body.get("output"))
-        if self._has_given_up and all(each.get("type") == "message" for each in items):
+        has_given_up = self._has_given_up or self._has_generated_nothing(reason, usage)
+        if has_given_up and all(each.get("type") == "message" for each in items):
             raise CallAborted
         self.is_complete, self.has_reached_cap = True, reason == "max_output_tokens"
         self._note_answer(self._body.get("output"))
+
+    def _has_generated_nothing(self, reason: object, usage: Json) -> bool:
+        """Whether an orderly status hides an abort, as vLLM's does. An empty answer would count its
+        end-of-sequence token. A content filter and a request to warm the cache need no output.
+        """
+        is_prewarm = as_object(self._request.fields.get("prompt_cache_options")).get("prewarm")
+        if is_prewarm or reason not in (None, "max_output_tokens"):
+            return False
+        has_signs = self._tracker.has_output or self._tracker.output_tokens or self.has_begun
+        return usage.get("output_tokens") == 0 and not has_signs
+
+    def _add_prompt_usage(self, event: Json) -> None:
+        if usage := as_object(as_object(event.get("response")).get("usage")):
+            self._tracker.add_usage(usage, prompt_only=True)
 
     def _note_answer(self, items: object) -> None:
         self.has_answer = self.has_answer or any(

@@ -112,12 +112,6 @@ class Pricing:
         self._costliest = [*product(inputs, outputs)]
         self._falls = _falling_thresholds(self.card.lines) if self.card and has_thresholds else []
 
-    @property
-    def rising_thresholds(self) -> set[int]:
-        """The model's thresholds, except those at or below one where a price falls."""
-        lines, floor = self.card.lines if self.card else (), max(self._falls, default=0)
-        return {x.above for x in lines if x.model == self.terms.model and x.above > floor}
-
     def fit(self, usage: Usage) -> Usage:
         """Returns the usage with each unpriced meter's count moved to the broader meter that has a
         price.

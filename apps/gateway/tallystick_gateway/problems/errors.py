@@ -30,12 +30,12 @@ import traceback
 from collections.abc import Mapping
 from math import ceil
 from types import MappingProxyType
-from typing import Final, Self
+from typing import Final
 
 from tallystick import ClaimOpen, ConfigurationError, TallystickError, Unpriced
 from tallystick.prices.errors import UnpricedReason
 from tallystick_gateway import limits
-from tallystick_gateway.problems.server_faults import Outage, ServerFault, VendorLimit
+from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
 
 __all__ = [
     "ApiError",
@@ -230,11 +230,10 @@ class PaymentRefused(TallystickError):  # noqa: N818 - as above
 class ApiError(TallystickError):
     """An HTTP error response for a client. `param` is the request field that caused it, if any.
 
-    `reason` is for the log only. `outage` is set if the seller's side went away during a call.
+    `reason` is for the log only.
     """
 
     reason = ""
-    outage: Outage | None = None
 
     def __init__(
         self,
@@ -250,10 +249,6 @@ class ApiError(TallystickError):
         self.code = code
         self.param = param
         self.headers = dict(headers)
-
-    def caused_by(self, outage: Outage) -> Self:
-        self.outage = outage
-        return self
 
     @property
     def type(self) -> str:

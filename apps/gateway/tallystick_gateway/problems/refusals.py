@@ -42,7 +42,6 @@ from tallystick_gateway.problems.errors import (
     drop_frames,
     retry_after_header,
 )
-from tallystick_gateway.problems.server_faults import Outage
 
 SPEND_KEY_REVOKED: Final = "The SPEND key that signs this API key's payments was revoked."
 _RENEW: Final = "Renew it with `tallystick mandate renew`."
@@ -137,8 +136,7 @@ def ledger_unreachable() -> ApiError:
 
 def journal_full() -> ApiError:
     message = "The gateway cannot record charges, because its journal's disk is full or failing."
-    error = ApiError(503, "journal_full", message, headers={"Retry-After": "10"})
-    return error.caused_by(Outage.GATEWAY)
+    return ApiError(503, "journal_full", message, headers={"Retry-After": "10"})
 
 
 def internal_error() -> ApiError:
@@ -146,14 +144,11 @@ def internal_error() -> ApiError:
 
 
 def shutting_down() -> ApiError:
-    error = ApiError(503, "shutting_down", "The gateway is stopping.", headers=_RETRY_SOON)
-    return error.caused_by(Outage.STOP)
+    return ApiError(503, "shutting_down", "The gateway is stopping.", headers=_RETRY_SOON)
 
 
 def hold_expired() -> ApiError:
-    """Returns the error for an expiring hold. A refused renewal has forgone the rebate."""
-    error = ApiError(503, "hold_expired", "The call's hold could not be renewed.")
-    return error.caused_by(Outage.STOP)
+    return ApiError(503, "hold_expired", "The call's hold could not be renewed.")
 
 
 def no_price() -> ApiError:

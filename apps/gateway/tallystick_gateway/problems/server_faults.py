@@ -29,11 +29,3 @@ class VendorLimit(Enum):
     UNKNOWN = auto()
     OUTPUT = auto()  # tokens, including the output cap
     INPUT = auto()  # requests or input tokens, so a lower cap does not help
-
-
-class Outage(Enum):
-    """What interrupted a call. A request can provoke errors and limits, so those are no outages."""
-
-    STOP = auto()  # the gateway was stopped or suspended, or has lost the ledger
-    GATEWAY = auto()  # it lagged, or lost its disk
-    SERVER = auto()  # the model server's connection broke or timed out

@@ -30,6 +30,7 @@ from tallystick.environment import MACHINE, Environment
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
+from tallystick_gateway.calls.pipeline import Pipeline
 from tallystick_gateway.http.admin_routes import PREFIX
 from tallystick_gateway.http.app import GatewayApp
 from tallystick_gateway.http.console_proxy import ConsoleProxy
@@ -118,9 +119,7 @@ class Gateway:
             application = GatewayApp(routes, settings.cors_origins, parts.metrics)
             idle = _share_open_files(settings, parts.budgets.slots, proxy)
             background.start(stack, idle.expire)
-            server = _HttpServer(
-                self.settings, application, idle, pipeline.refuse_calls, pipeline.abort_calls
-            )
+            server = _HttpServer(self.settings, application, idle, pipeline)
             origin = server.start(worker.socket, settings.listen, "The gateway", LISTEN_ADVICE)
             self.url, self.admin_url = f"{origin}/v1", self.admin_url or origin + PREFIX
             stack.push_async_callback(server.stop)
@@ -268,8 +267,7 @@ class _HttpServer(uvicorn.Server):
         settings: Settings,
         app: GatewayApp,
         idle: IdleConnections,
-        refuse_calls: Callable[[], None] = lambda: None,
-        abort_calls: Callable[[], None] = lambda: None,
+        pipeline: Pipeline | None = None,
     ) -> None:
         self._reuse_s = min(limits.REUSE_WAIT_S, settings.stop_after_s)
         abort_after_s = self._reuse_s + settings.stop_after_s
@@ -289,7 +287,7 @@ class _HttpServer(uvicorn.Server):
         )
         super().__init__(config)
         self._stop_after_s = settings.stop_after_s
-        self._refuse_calls, self._abort_calls = refuse_calls, abort_calls
+        self._pipeline = pipeline
         self._serving: asyncio.Task[None] | None = None
 
     @contextmanager
@@ -316,10 +314,14 @@ class _HttpServer(uvicorn.Server):
         """
         self.should_exit = True
         if self._serving is not None:
+            if self._pipeline:
+                self._pipeline.buffer_streams()
             await asyncio.wait([self._serving], timeout=self._reuse_s)
-            self._refuse_calls()
+            if self._pipeline:
+                self._pipeline.refuse_calls()
             await asyncio.wait([self._serving], timeout=self._stop_after_s)
             for connection in list(self.server_state.connections):
                 cast("Connection", connection).end_keep_alive()
-            self._abort_calls()
+            if self._pipeline:
+                self._pipeline.abort_calls()
             await self._serving

@@ -5,8 +5,9 @@ hold was created, so that both sides agree on calls at the period's boundaries. 
 period is judged even if its hold belongs to another one, because the hub chooses the ID. A line
 without a time takes that of its hold.
 
-A hub pays for a stopped stream only as far as its customer received it, which no provider can see.
-Such a payment is therefore compared with a lower bound.
+A hub pays for a stopped stream only as far as its customer received it, which no provider can see,
+and for its prompt only as far as the server has confirmed it. Such a payment is therefore compared
+with a lower bound.
 """
 
 from collections import Counter, defaultdict
@@ -73,6 +74,7 @@ class Call:
     `expected` is the price of `logged`. It and the usages are None where unknown. `doubt` says what
     the log leaves unchecked. `is_of_period` is false if another period counts the payment.
     `minimum` is the lowest price of a hold's only call, supposing that the call was stopped.
+    `late_minimum` is the same if the hub then read on to the usage, or None if it had no reason to.
     """
 
     hold: bytes
@@ -89,6 +91,7 @@ class Call:
     doubt: str = ""
     is_of_period: bool = True
     minimum: int | None = None
+    late_minimum: int | None = None
     open_claim: int = 0
     waived: int = 0
 
@@ -180,13 +183,8 @@ def compute_commission(evidence: Evidence, until_ns: int) -> Commission:
     return result
 
 
-def reconcile_calls(
-    evidence: Evidence, log: Sequence[Request], period: range, *, waits_for_usage: bool = False
-) -> list[Call]:
-    """Compares the calls and log lines of a period in Unix nanoseconds, in `Status` order.
-
-    Set `waits_for_usage` if the provider lets the hub read stopped calls to their end.
-    """
+def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -> list[Call]:
+    """Compares the calls and log lines of a period in Unix nanoseconds, in `Status` order."""
     context, paid = evidence.context, _paid_calls(evidence)
     by_hold: dict[bytes, list[Request]] = defaultdict(list)
     calls = []
@@ -205,7 +203,7 @@ def reconcile_calls(
                 calls += _judge_open_hold(call, hold, context)
             else:
                 calls += _judge_ended_hold(call, hold, context, paid_ns, period)
-    _accept_late_stops(calls, waits_for_usage=waits_for_usage)
+    _accept_late_stops(calls)
     order = list(Status)
     return sorted(calls, key=lambda call: order.index(call.status))
 
@@ -271,22 +269,22 @@ def _judge_ended_hold(
     return [call] if call.is_of_period or call.status is Status.NOT_CHECKED else []
 
 
-def _accept_late_stops(calls: Sequence[Call], *, waits_for_usage: bool) -> None:
+def _accept_late_stops(calls: Sequence[Call]) -> None:
     """Accepts estimates for stopped calls that the server completed.
 
-    Unless the hub waits for the usage, that happens only if a stream ends just as the hub
-    disconnects. So only a few such streams are believed.
+    A hub that has read on to the usage pays at least for the uncached prompt. It pays less only if
+    a stream ends just as it disconnects, so only a few such streams are believed.
     """
-    late = [
-        call
-        for call in calls
-        if call.status is Status.UNDERPAID and call.is_estimate and call.covers_minimum
-    ]
-    if not waits_for_usage:
-        late = [call for call in late if call.owed[0].min_output_tokens is not None]
-        stops = sum(call.status is Status.STOPPED for call in calls)
-        if len(late) > (stops + _STOPS_PER_LATE_STOP - 1) // _STOPS_PER_LATE_STOP:
-            return
+    late, raced = list[Call](), list[Call]()
+    for call in calls:
+        if call.status is Status.UNDERPAID and call.is_estimate and call.late_minimum is not None:
+            if call.settled >= call.late_minimum:
+                late.append(call)
+            elif call.owed[0].min_output_tokens is not None and call.covers_minimum:
+                raced.append(call)
+    stops = len(late) + sum(call.status is Status.STOPPED for call in calls)
+    if len(raced) <= (stops + _STOPS_PER_LATE_STOP - 1) // _STOPS_PER_LATE_STOP:
+        late += raced
     for call in late:
         call.status, call.reason = Status.STOPPED, "the server completed the call after its stop"
 
@@ -373,8 +371,7 @@ def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
     call.captured = _captured_usage(call, meters)
     owed = call.owed
     if len(owed) == 1:
-        least = _billable_usage([_as_stopped(owed[0])], Usage({}), set(meters))
-        call.minimum = _price(least, call, hold, context)
+        _set_lower_bounds(call, hold, context, set(meters))
     counted = [request for request in owed if request.usage is not None]
     call.doubt = NO_COUNTS if len(counted) < len(owed) else ""
     if call.is_interrupted and lines and not any(line.price for line in lines):
@@ -412,22 +409,36 @@ def _price(usage: Usage, call: Call, hold: Hold, context: Context) -> int | None
 
 
 def _prompt_tokens(request: Request) -> int:
-    return tokens(request.usage or Usage({}), Group.INPUT_TOKENS) or request.min_prompt_tokens
+    return tokens(request.usage or Usage({}), Group.INPUT_TOKENS)
 
 
-def _as_stopped(request: Request) -> Request:
-    """Returns a line with the lowest usage that an honest hub could charge after a stop.
+def _set_lower_bounds(call: Call, hold: Hold, context: Context, priced: set[Meter]) -> None:
+    """Sets the least that an honest hub pays for a hold's only call if that was stopped.
 
-    The prompt counts as cached. That also allows for a hub that waits for the usage, because it
-    reads only as much unpaid output as the cache discount is worth.
+    The prompt and the output do not add up, because a hub that reads on gets as much unpaid output
+    as the prompt is worth. Only `min_output_tokens` shows that it has received the server's counts.
     """
-    usage = request.usage or Usage({})
-    prompt = _prompt_tokens(request)
-    output = request.min_output_tokens
+    (request,) = call.owed
+
+    def price(meter: Meter, count: int) -> int | None:
+        line = replace(request, usage=Usage({meter: count}))
+        return _price(_billable_usage([line], Usage({}), priced), call, hold, context)
+
+    prompt, output = _prompt_tokens(request), request.min_output_tokens
     if output is None:
-        counted = tokens(usage, Group.OUTPUT_TOKENS) if request.is_interrupted else 0
+        counted = tokens(request.usage or Usage({}), Group.OUTPUT_TOKENS) * request.is_interrupted
         output = max(0, (request.events or counted) - _MAX_UNDELIVERED_EVENTS) // 2
-    return replace(request, usage=Usage({Meter.CACHE_READ: prompt, Meter.OUTPUT: output}))
+    least = price(Meter.OUTPUT, output) if output else 0
+    cached, uncached = price(Meter.CACHE_READ, prompt), price(Meter.INPUT, prompt)
+    if least is None or cached is None or uncached is None:
+        return
+    is_confirmed = request.is_interrupted and request.min_output_tokens
+    call.minimum = max(least, min(cached, uncached)) if is_confirmed else least
+    # Without a stream, a customer that has left gets no output, and pays for none.
+    is_stream = request.events or request.min_output_tokens is not None
+    has_paid_output = tokens(call.captured or Usage({}), Group.OUTPUT_TOKENS)
+    if not request.is_interrupted and (is_stream or (cached < uncached and not has_paid_output)):
+        call.late_minimum = max(least, uncached)
 
 
 def _billable_usage(requests: Sequence[Request], captured: Usage, priced: set[Meter]) -> Usage:
@@ -457,9 +468,7 @@ def _classify_call(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str
     if hold.state == "open" and (owed or call.paid):
         return _classify_open(call, hold, read_at_ns)
     if not call.settled:
-        if not owed or (call.expected == 0 and not call.doubt):
-            return Status.NOT_OWED, ""
-        return Status.UNPAID, _OPEN_CLAIM if call.open_claim else _ENDINGS[hold.state]
+        return _classify_unpaid(call, hold)
     if not owed:
         has_failed = not all(request.is_probe for request in call.requests)
         is_returned = call.refunded == call.paid and not call.open_claim
@@ -477,6 +486,14 @@ def _classify_call(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str
     if owed > 1 and status in {Status.UNDERPAID, Status.OVERPAID, Status.MISCOUNTED}:
         reason = f"{owed} log lines have this ID"
     return status, reason
+
+
+def _classify_unpaid(call: Call, hold: Hold) -> tuple[Status, str]:
+    if not call.owed or (call.expected == 0 and not call.doubt):
+        return Status.NOT_OWED, ""
+    if call.is_interrupted and call.covers_minimum and not call.open_claim:
+        return Status.STOPPED, ""
+    return Status.UNPAID, _OPEN_CLAIM if call.open_claim else _ENDINGS[hold.state]
 
 
 def _classify_open(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str]:

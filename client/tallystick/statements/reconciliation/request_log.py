@@ -96,7 +96,6 @@ class Request:
         events: How many events of a stream the hub received, or 0 if unknown.
         has_output_count: Whether the line states its output tokens, even 0.
         is_interrupted: Whether the call failed, was stopped, or lost its prompt's count.
-        min_prompt_tokens: A lower bound on a prompt that the server has not counted.
         min_output_tokens: A lower bound on the output that the hub must have delivered, or None.
     """
 
@@ -112,7 +111,6 @@ class Request:
     events: int = 0
     has_output_count: bool = True
     is_interrupted: bool = False
-    min_prompt_tokens: int = 0
     min_output_tokens: int | None = None
 
 
@@ -246,7 +244,6 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
         events,
         bool(output or _STATES_OUTPUT.search(stated)),
         is_interrupted or fields.get("uncounted") == "prompt",
-        _count(fields, "min_prompt_tokens") or 0,
         _count(fields, "min_output_tokens"),
     )
 

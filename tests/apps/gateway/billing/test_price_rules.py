@@ -50,7 +50,7 @@ async def test_another_models_threshold_does_not_apply(worker):
     card = (await worker.publish(PER_TOKEN | {"input_above_100": 4, "input_above_200": 5})).card
     lines = [replace(x, model=BOB) if x.above == 100 else x for x in card.lines]
     pricing = pricing_from_card(replace(card, lines=lines), "m", worker.client.now_ns)
-    assert pricing.rising_thresholds == {200}
+    assert [pricing.bill(parse_usage(f"input={x}"), 0)[0] for x in (150, 250)] == [300, 1_250]
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from tests.apps.gateway.conftest import PRICES
 
 from tallystick import AccessDenied, Code, ConnectionFailed, Overrun, TallystickError, UnknownKey
 from tallystick_gateway import limits
-from tallystick_gateway.billing.hold_journal import OpenHold, Rebate
+from tallystick_gateway.billing.hold_journal import OpenHold
 from tallystick_gateway.billing.past_captures import PastCaptures, read_late_amount
 from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.billing.pricing import RoutePrices
@@ -105,28 +105,15 @@ async def test_a_restart_charges_each_journal_to_its_payees_at_their_prices(work
 
 
 async def test_power_cuts_do_not_charge_late_calls_again(worker):
-    """The rebate lowers the prompt from 10 tokens to 3, and the cost from 60 to 46."""
-    rebate, path = (
-        Rebate(worker.payer.principal, used("input=3").usage),
-        worker.directory / "journal",
-    )
+    path = worker.directory / "journal"
     for _ in range(3):
-        worker.holds.journal.record((await worker.reserve()).id, USED, rebate)
+        worker.holds.journal.record((await worker.reserve()).id, used("input=3,output=5"))
     on_disk = path.read_text()
     worker.pass_time(1_000)
     for _ in range(2):
         path.write_text(on_disk)
         await restart(worker)
         assert await worker.earned() == (3 * 46, 0)
-
-
-async def test_a_rebate_can_be_dropped_before_any_usage_and_after_the_end(worker):
-    hold, journal, path = await worker.reserve(), worker.holds.journal, worker.directory / "journal"
-    for step in (lambda: None, partial(hold.record, USED), partial(journal.remove, hold.id)):
-        step()
-        before = path.read_text()
-        journal.drop_rebate(hold.id)
-        assert path.read_text() == before
 
 
 async def test_a_call_of_a_forgotten_provider_is_stored_as_uncharged(worker):

@@ -34,7 +34,6 @@ from tallystick_gateway.calls.funds import HoldSizer
 from tallystick_gateway.calls.reserve import Reserver
 from tallystick_gateway.calls.x402 import X402
 from tallystick_gateway.customers.claims import Claims
-from tallystick_gateway.customers.rate_limits import RebateLimit
 from tallystick_gateway.hub.registry import Provider
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.routing.catalog import Model, Upstream
@@ -82,10 +81,7 @@ class Worker:
         # Most tests never use the database, which takes time to open.
         database = _LazyDatabase(self)
         self.claims = Claims(self.client, database, payees.get)
-        rebates = RebateLimit(database).admit
-        holds = Holds(
-            self.client, journal, WaitQueue(), self._store_uncharged, rebates, self.claims
-        )
+        holds = Holds(self.client, journal, WaitQueue(), self._store_uncharged, self.claims)
         self._stack.push_async_callback(holds.settlement.close)
         return holds
 

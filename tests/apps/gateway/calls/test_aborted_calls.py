@@ -135,3 +135,23 @@ async def test_an_unknown_reason_fails_only_a_call_that_generated_nothing(place,
                 before = place.earned
                 reply = await call(place, gateway, api, is_stream)
                 assert (reply.status, place.earned - before) == expected, place.model.raw
+
+
+@pytest.mark.parametrize(
+    ("status", "reason", "options", "expected"),
+    [
+        ("completed", None, {}, (502, 0)),
+        ("incomplete", "max_output_tokens", {}, (502, 0)),
+        ("incomplete", "content_filter", {}, (200, 154)),
+        ("completed", None, {"prompt_cache_options": {"prewarm": True}}, (200, 154)),
+    ],
+)
+async def test_a_response_without_any_output_was_aborted(place, status, reason, options, expected):
+    body = {"status": status, "incomplete_details": reason and {"reason": reason}, "output": []}
+    event = json.dumps({"type": f"response.{status}", "response": body | USAGE})
+    async with Gateway(place.settings()) as gateway:
+        for raw, is_stream in ((json.dumps(body | USAGE), False), (f"data: {event}\n\n", True)):
+            place.model.raw, before = raw.encode(), place.earned
+            fields = {"input": "Hello!", "stream": is_stream} | options
+            reply = await place.post(gateway, "responses", fields)
+            assert (reply.status, place.earned - before) == expected

@@ -1,7 +1,7 @@
-"""A seeded property: a call never costs more than its whole answer with an uncached prompt.
+"""A seeded property: a call never costs more than its whole answer, with its cache hit.
 
 That holds however the answer is split into chunks and wherever it is cut off, and the charge does
-not depend on earlier calls, apart from rebates. The tokenizer is a byte-pair encoder, whose
+not depend on earlier calls. The tokenizer is a byte-pair encoder, whose
 prefixes of a word can have more tokens than the word.
 """
 
@@ -66,14 +66,15 @@ class Case:
         draw = random.Random(seed)
         question, answer = (" ".join(draw.choices(WORDS, k=draw.randint(1, 30))) for _ in range(2))
         prompt, output = count(question) + 3, count(answer)
-        self.whole_cost = prompt * INPUT + output * OUTPUT
+        cached = draw.randint(0, prompt - 1)
+        self.whole_cost = (prompt - cached) * INPUT + cached + output * OUTPUT
         cuts = draw.sample(range(len(answer)), draw.choice([0, len(answer) // 4, len(answer)]))
         pieces = [answer[a:b] for a, b in pairwise(sorted({0, *cuts, len(answer)}))]
         self.path = draw.choice(PATHS)
         field = {"completions": "prompt", "responses": "input"}.get(self.path, "messages")
         given = [{"role": "user", "content": question}] if field == "messages" else question
         self.body = {"model": "m-small", "stream": True, field: given}
-        events = events_of(self.path, pieces, prompt, draw.randint(0, prompt - 1), output)
+        events = events_of(self.path, pieces, prompt, cached, output)
         stream = "".join(f"data: {json.dumps(each)}\n\n" for each in events).encode()
         near_the_end = len(stream) - draw.randint(1, 400)
         self.ending = draw.choice(["whole", "server fails", "client leaves"])
@@ -88,9 +89,8 @@ async def test_truncated_or_split_stream_never_costs_more_than_the_full_response
     place, monkeypatch, seeds
 ):
     monkeypatch.setattr(limits, "DRAIN_S", 0.01)
-    monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.01)
+    monkeypatch.setattr(limits, "MAX_READ_ON_S", 0.01)
     monkeypatch.setattr(limits, "KEEP_ALIVE_S", 0.03)
-    monkeypatch.setattr(limits, "MAX_REBATES", 0)  # only a customer's first few failures get one
     count = save_tokenizer(place.directory)
     await place.market.client.names.ensure(
         [(NameKind.METER, "cache_read")], signer=place.market.payee
@@ -140,7 +140,7 @@ async def test_truncated_or_split_stream_never_costs_more_than_the_full_response
         costs = [await cost(case, session) for case in cases]
         for seed, case, paid in zip(seeds, cases, costs, strict=True):
             assert paid <= case.whole_cost, seed
-            assert case.ending != "whole" or paid > case.whole_cost / 2, seed
+            assert case.ending != "whole" or paid == case.whole_cost, seed
         assert [await cost(case, session) for case in reversed(cases)] == costs[::-1]
     await runner.cleanup()
     assert sum(paid > 0 for paid in costs) > len(costs) * 3 / 4

@@ -15,7 +15,7 @@ from tests.tiers import first_in_ci
 from tallystick import CaptureSource, Meter, NameKind
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.billing.hold_journal import Journal
-from tallystick_ledger.records import Extend, Reserve
+from tallystick_ledger.records import Capture, Extend, Reserve
 
 SERVER, ESTIMATE = CaptureSource.PROVIDER_REPORTED, CaptureSource.GATEWAY_COUNTED
 CACHED, REASONING = 1, 16
@@ -187,7 +187,7 @@ async def test_a_prompt_beyond_its_hold_stops_the_stream(place):
             ("llama.cpp", CHAT, 0),
             ("vllm", CHAT, 0),
             ("llama.cpp", "messages", 0),
-            ("sglang", "completions", 0),
+            ("sglang", "completions", 1),
             ("openai", CHAT, 1),
             ("openai", "responses", 1),
         ]
@@ -195,16 +195,19 @@ async def test_a_prompt_beyond_its_hold_stops_the_stream(place):
 )
 async def test_cancelled_call_uses_the_upstream_token_count(place, monkeypatch, mode, path, probes):
     monkeypatch.setattr(limits, "DRAIN_S", 0.05)
-    monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.05)
+    monkeypatch.setattr(limits, "MAX_READ_ON_S", 0.05)
     place.model.mode, place.model.tokens, place.model.cached_tokens = mode, 50, 30
     route = AT_END | await finer_prices(place) | {"cap_field": "max_completion_tokens"}
     async with Gateway(place.settings(route)) as gateway:
         await cancel(place, gateway, path, PROMPTS[path] | {"stream": True}, 10)
         await cancel(place, gateway, path, PROMPTS[path], 0)
     prompt = place.model.asked[0].prompt_tokens
-    reported_hit = 30 if path == "messages" else 0  # only its first event has the prompt
-    assert place.charged == [(prompt - reported_hit, 10, ESTIMATE), (prompt, 0, ESTIMATE)]
-    assert len(place.model.asked) == 2 + 2 * probes
+    # Only the first event of a message has the cache hit. Any other prompt counts as cached.
+    uncached = prompt - 30 if path == "messages" else 0
+    assert place.charged == [(uncached, 10, ESTIMATE)]
+    (capture,) = place.sent(Capture)
+    assert sum(count for _, count in capture.usage.lines) == prompt + 10
+    assert len(place.model.asked) == 2 + probes
 
 
 async def test_missing_usage_is_estimated_at_fixed_rates(place):

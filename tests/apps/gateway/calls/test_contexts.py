@@ -1,10 +1,7 @@
-"""An estimated prompt is capped at the model's context, and a server's own count never is.
+"""Nobody pays for messages that a server has dropped.
 
 The chat has 41 messages of 11 words with their roles, of which the fake Ollama reads the last nine.
 """
-
-import asyncio
-from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -16,16 +13,12 @@ from tallystick import Meter
 from tallystick_gateway import Gateway, Route, limits
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.billing.hold_journal import Journal
-from tallystick_gateway.upstreams.contexts import Contexts
-from tallystick_gateway.upstreams.estimates import Estimator
+from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 CHAT, RESPONSES, MESSAGES = "chat/completions", "responses", "messages"
 CONTEXT, READ, WORDS = 105, 99, 451
 TURNS = [{"role": ("user", "assistant")[x % 2], "content": "rivers " * 10} for x in range(41)]
-# 2,870 bytes of text and 264 of roles: by 4.5 at the fixed rate, and by 4 in Ollama's guess.
-FIXED_RATE, GUESS = 696, 783
-LOADED = {"models": [{"name": "other:latest", "context_length": 7}]}
-LOADED["models"].append({"name": "M:latest", "context_length": CONTEXT})
+GUESS = 783  # Ollama's: a quarter of 2,870 bytes of text and 264 of roles
 
 
 async def cancelled_prompt(place, api, route=(), *, is_busy):
@@ -50,7 +43,6 @@ async def cancelled_prompt(place, api, route=(), *, is_busy):
 @pytest.fixture
 def ollama(place, monkeypatch):
     monkeypatch.setattr(limits, "DRAIN_S", 0)
-    monkeypatch.setattr(limits, "UPSTREAM_CHECK_S", 60)
     vars(place.model).update(mode="ollama", context=CONTEXT)
     return place
 
@@ -60,8 +52,8 @@ def ollama(place, monkeypatch):
     [
         (CHAT, True, False, READ),
         (MESSAGES, False, False, READ),
-        (MESSAGES, True, True, CONTEXT),
-        (RESPONSES, False, True, CONTEXT),
+        (MESSAGES, True, True, 0),
+        (RESPONSES, False, True, 0),
     ],
 )
 async def test_ollama_is_not_paid_for_dropped_messages(
@@ -71,7 +63,7 @@ async def test_ollama_is_not_paid_for_dropped_messages(
     monkeypatch.setattr(limits, "COUNT_TIMEOUT_S", 60)
     write_tokenizer(tmp_path)
     route = {"tokenizer": str(tmp_path)} if has_tokenizer else {}
-    assert await cancelled_prompt(ollama, api, route, is_busy=is_busy) == (CONTEXT, charged)
+    assert await cancelled_prompt(ollama, api, route, is_busy=is_busy) == (0, charged)
 
 
 async def test_ollama_counts_a_prompt_that_fits_better_than_the_tokenizer(ollama, tmp_path):
@@ -79,24 +71,6 @@ async def test_ollama_counts_a_prompt_that_fits_better_than_the_tokenizer(ollama
     write_tokenizer(tmp_path)
     route = {"tokenizer": str(tmp_path)}
     assert (await cancelled_prompt(ollama, MESSAGES, route, is_busy=False))[1] == WORDS
-
-
-@pytest.mark.parametrize(
-    ("mode", "api", "route", "expected"),
-    [
-        ("ollama", CHAT, {"context_length": 50, "probe_usage": False}, (50, 50)),
-        ("ollama", CHAT, {"context_length": 500, "probe_usage": False}, (CONTEXT, CONTEXT)),
-        ("ollama", CHAT, {"context_length": 50}, (50, READ)),
-        ("deepseek", CHAT, {"probe_usage": False}, (FIXED_RATE, FIXED_RATE)),
-        ("vllm", CHAT, {"context_length": 50, "probe_usage": False}, (50, 50)),
-        ("vllm", CHAT, {"context_length": 50}, (50, WORDS)),
-        ("vllm", MESSAGES, {"context_length": 50}, (WORDS, WORDS)),
-    ],
-)
-async def test_the_lower_known_context_caps_only_estimates(ollama, mode, api, route, expected):
-    if mode != "ollama":
-        vars(ollama.model).update(mode=mode, context=1 << 30)
-    assert await cancelled_prompt(ollama, api, route, is_busy=False) == expected
 
 
 async def test_ollamas_guess_reaches_the_client_but_not_the_bill(ollama):
@@ -117,7 +91,7 @@ async def test_ollama_is_asked_for_a_prompt_that_its_response_leaves_out(ollama)
 
     ollama.model._generate = only_once
     async with Gateway(ollama.settings({"running_usage": False})) as gateway:
-        await ollama.chat(gateway, messages=TURNS)
+        await ollama.chat(gateway, messages=TURNS, stream=True)
     assert ollama.charged[0][0] == READ
 
 
@@ -131,44 +105,12 @@ def request_for(api=CHAT, context=None, **fields):
     ("api", "fields", "tokens", "capped"),
     [
         ("embeddings", {"input": ["x" * 360] * 3}, 240, 240),
-        ("embeddings", {"input": ["x" * 900, "x" * 90]}, 220, 120),
-        ("completions", {"prompt": ["x" * 900, "x" * 90, ""]}, 220, 120),
         ("completions", {"prompt": [[1] * 150, [1] * 150]}, 300, 200),
         ("rerank", {"query": "x", "documents": ["x" * 900] * 2}, 400, 200),
         (CHAT, {"messages": TURNS, "n": 3}, 700, 100),
     ],
 )
-def test_each_prompt_of_a_request_has_its_own_context(api, fields, tokens, capped):
-    assert Estimator(request_for(api, 100, **fields), None, None).capped(tokens) == capped
-
-
-async def test_the_last_report_stands_until_the_server_corrects_it(monkeypatch):
-    for name in ("UPSTREAM_CHECK_CACHE_S", "CONTEXT_RETRY_S", "MODEL_FACTS_CACHE_S"):
-        monkeypatch.setattr(limits, name, 0)
-    server, request = SimpleNamespace(), request_for()
-    contexts = Contexts(lambda _: asyncio.sleep(0, server.answer))
-    larger = {"models": [{"name": "m", "context_length": 999}]}
-    for server.answer, expected in (
-        ((None, {}), (False, None)),
-        ((200, {"models": []}), (True, None)),
-        ((200, LOADED), (True, CONTEXT)),
-        ((200, {"models": []}), (True, CONTEXT)),  # it has unloaded the model
-        ((0, {}), (True, CONTEXT)),
-        ((502, {}), (True, CONTEXT)),
-        ((200, larger), (True, 999)),
-        ((200, LOADED | {"data": []}), (False, None)),
-    ):
-        await contexts.update(request, needs_latest=True)
-        assert (request.is_for_ollama, contexts.length(request)) == expected, server.answer
-
-
-async def test_another_server_is_asked_once_and_its_listed_context_expires(monkeypatch):
-    asked, request = [], request_for()
-    contexts = Contexts(lambda route: asyncio.sleep(0, asked.append(route) or (404, {})))
-    await asyncio.gather(*(contexts.update(request) for _ in range(3)))
-    await contexts.update(request, needs_latest=True)
-    contexts.note_listed(request.route.upstream, {"m": 64, "other": 32})
-    assert (len(asked), request.is_for_ollama, contexts.length(request)) == (1, False, 64)
-    monkeypatch.setattr(limits, "MODEL_FACTS_CACHE_S", 0)
-    contexts.note_listed(request.route.upstream, {"m": 64})
-    assert contexts.length(request) is None
+async def test_each_prompt_of_a_request_has_its_own_context(api, fields, tokens, capped):
+    request = request_for(api, 100, **fields)
+    estimator = Estimator(request, None, None)
+    assert await estimator.estimate_prompt(new_tracker(request, tokens)) == capped

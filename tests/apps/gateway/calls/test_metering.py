@@ -3,7 +3,7 @@
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.apps.gateway.billing.worker import PER_TOKEN, used
+from tests.apps.gateway.billing.worker import used
 
 from tallystick import CaptureSource
 from tallystick_gateway.apis import APIS
@@ -11,7 +11,6 @@ from tallystick_gateway.billing.hold import Charge
 from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.settle import settle
-from tallystick_gateway.calls.stopped_call import StoppedCall
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
@@ -39,9 +38,9 @@ async def test_the_journal_follows_each_chunk_and_each_report(worker):
         call.record()
         return worker.journaled[call.hold.id].used
 
-    assert journaled("x" * 30) == used("input=4,output=6", ESTIMATE)
-    assert journaled(*"abcd") == used("input=4,output=5", ESTIMATE)  # now one for each chunk
-    assert journaled(*"ef") == used("input=4,output=7", ESTIMATE)
+    assert journaled("x" * 30) == used("output=6", ESTIMATE)
+    assert journaled(*"abcd") == used("output=5", ESTIMATE)  # now one for each chunk
+    assert journaled(*"ef") == used("output=7", ESTIMATE)
     report(call, 9, 8)
     assert journaled() == used("input=9,output=8")
     report(call, 9, 2)  # a count cannot fall
@@ -94,7 +93,7 @@ async def test_each_ending_is_charged_what_it_pays_for(worker, monkeypatch):
         (Outcome(Ending.COMPLETE), worker.joined, lowers, 2),
         (Outcome(Ending.COMPLETE), worker.joined, fails, 22),
         (Outcome(Ending.FAILED, cut_at_tokens=0), worker.joined, lowers, 0),
-        (Outcome(Ending.STOPPED), worker.own, None, 14),
+        (Outcome(Ending.STOPPED, is_finished=False), worker.own, None, 54),
         (Outcome(Ending.UNRECORDED), worker.own, None, 22),
         (cut, worker.own, None, 54),
         (cut, worker.joined, None, 38),
@@ -106,23 +105,4 @@ async def test_each_ending_is_charged_what_it_pays_for(worker, monkeypatch):
         report(call, 7, 5)
         result = await settle(call, outcome)
         assert (result.charge.amount, result.has_failed) == (paid, recount is fails)
-    assert await worker.earned() == (90, 116)
-
-
-async def test_a_stopped_call_costs_the_lower_of_its_usage_and_the_estimate(worker, monkeypatch):
-    monkeypatch.setattr("tallystick_gateway.limits.DRAIN_S", 600)
-    worker.pricing = await worker.publish(PER_TOKEN | {"cache_read": 1})
-    for further, cached, ending, paid, is_abandoned in (
-        (2, 17, Ending.COMPLETE, 207, False),
-        (2, 15, Ending.COMPLETE, 208, True),
-        (0, 0, Ending.STOPPED, 208, False),
-    ):
-        call, on_abandoned = await begin(worker), Mock()
-        call.tracker.add_output("a")
-        stopped = StoppedCall(call, has_delivered=True)
-        for _ in range(further):
-            call.tracker.add_output("b")
-        report(call, 100, 1 + further, prompt_tokens_details={"cached_tokens": cached})
-        outcome = Outcome(ending, has_delivered=True, has_read_on=True)
-        result = await settle(call, outcome, stopped, on_abandoned)
-        assert (result.charge.amount, on_abandoned.called) == (paid, is_abandoned)
+    assert await worker.earned() == (130, 116)

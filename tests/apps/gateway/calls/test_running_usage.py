@@ -24,7 +24,7 @@ HOLD = HoldId(bytes(16))
 CAP = 40
 PRICES = (
     PER_TOKEN,
-    PER_TOKEN | {"cache_read": 1},  # earns a rebate
+    PER_TOKEN | {"cache_read": 1},
     PER_TOKEN | {"cache_read": 1, "reasoning": 9, "request": 5},
     {"input": 2},
 )
@@ -67,9 +67,6 @@ class Call:
     def record(self):
         self.paid.record()
 
-    def forgo_rebate(self):
-        self.hold.forgo_rebate()
-
     def freeze(self):
         self.tracker.freeze()
 
@@ -91,7 +88,7 @@ class Call:
         for name in ("parsed_usages", "_pattern", "_add_usage_fast_path"):
             tracked.pop(name, None)
         entries = (each.open_holds[HOLD] for each in (self.journal, Journal(self.path)))
-        return tracked, self.reader.has_begun, [(each.used, each.rebate) for each in entries]
+        return tracked, self.reader.has_begun, [each.used for each in entries]
 
 
 def random_steps(rng, choices):
@@ -123,8 +120,6 @@ def random_steps(rng, choices):
                     ("add_usage", usage, {"prompt_only": True}),
                     ("add_usage", usage, {"excludes_cache": True}),
                     ("on_full_disk", "record"),
-                    ("on_full_disk", "forgo_rebate"),
-                    ("forgo_rebate",),
                     ("compact",),
                     ("freeze",),
                 ]
@@ -209,7 +204,7 @@ async def test_a_near_miss_has_the_same_results_on_both_paths(worker, name):
 
 @pytest.fixture
 async def call(worker):
-    pricing, request = await worker.publish(PRICES[1]), await streamed_request(worker)
+    pricing, request = await worker.publish(PRICES[0]), await streamed_request(worker)
     with closing(Call(worker, request, pricing, worker.directory / "stream")) as made:
         yield made
 
@@ -232,6 +227,20 @@ async def test_a_running_usage_is_parsed_and_journaled_in_full_only_once(call):
     assert call.path.read_text().endswith(f"more {HOLD.hex()} 4 counted\n")
 
 
+@pytest.mark.parametrize(
+    ("chunk", "expected"),
+    [
+        (chunk_of(), "output=1"),
+        (chunk_of(1), "cache_read=5,output=1"),
+        (chunk_of(1, cached_tokens=2), "input=3,cache_read=2,output=1"),
+    ],
+)
+async def test_a_crash_charges_the_lowest_price_of_the_prompt(worker, chunk, expected):
+    pricing, request = await worker.publish(PRICES[1]), await streamed_request(worker)
+    with closing(Call(worker, request, pricing, worker.directory / "stream")) as call:
+        assert after_crash(call, chunk).used.usage == used(expected).usage
+
+
 async def test_a_stream_without_usage_is_journaled_in_full_only_once(call):
     for _ in range(3):
         after_crash(call, chunk_of())
@@ -250,43 +259,6 @@ async def test_output_is_labeled_as_an_estimate_until_the_server_has_counted_it(
         ([chunk_of(7), chunk_of()], used("input=5,output=8", estimate)),
     ):
         assert after_crash(call, *chunks).used == expected
-
-
-async def test_a_rebate_that_a_full_journal_has_kept_is_dropped_with_the_next_count(call):
-    assert after_crash(call, chunk_of(1)).rebate is not None
-    call.on_full_disk("forgo_rebate")
-    assert after_crash(call, chunk_of(2)).rebate is None
-
-
-async def test_a_torn_write_loses_no_output_that_was_recorded_before(call):
-    for count in (1, 30):
-        after_crash(call, chunk_of(count))
-    before = call.path.read_text()
-    call.forgo_rebate()
-    after = call.path.read_text()
-    for length in range(len(before), len(after) + 1):
-        call.path.write_text(after[:length])
-        entry = after_restart(call)
-        assert (entry.used, entry.rebate is None) == (
-            used("input=5,output=30"),
-            length == len(after),
-        )
-
-
-@pytest.mark.parametrize("compacts", [False, True])
-async def test_output_is_charged_once_after_a_rebate_was_dropped(call, compacts):
-    for count in (1, 30):
-        after_crash(call, chunk_of(count))
-    call.forgo_rebate()
-    if compacts:
-        call.compact()
-    assert after_crash(call).used == call.hold.recorded == used("input=5,output=30")
-    for count in (31, 32):
-        expected = used(f"input=5,output={count}", CaptureSource.GATEWAY_COUNTED)
-        assert after_crash(call, chunk_of()).used == call.hold.recorded == expected
-    for count in (33, 35):
-        assert after_crash(call, chunk_of(count)).used == used(f"input=5,output={count}")
-    assert call.path.read_text().endswith(f"more {HOLD.hex()} 2 counted\n")
 
 
 async def test_counted_output_keeps_its_label_in_an_adopted_journal(call, worker):

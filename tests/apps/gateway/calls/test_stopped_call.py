@@ -1,4 +1,4 @@
-"""A stopped call costs no more than the completed one, or than the estimate."""
+"""A stopped call costs no more than the completed one, or than its ceiling."""
 
 import asyncio
 
@@ -10,7 +10,6 @@ from tests.apps.gateway.routing.routed_calls import (
     settings,
 )
 from tests.apps.gateway.waiting import until
-from tests.tiers import first_in_ci
 
 from tallystick import NameKind
 from tallystick_gateway import Gateway, limits
@@ -20,7 +19,8 @@ from tallystick_gateway.calls.relay import Relay
 CHAT = "chat/completions"
 ROUTE = {"running_usage": False, "prices": PRICES | {"cache_read": "1000"}, "max_output": 9_000}
 PROMPT, CACHED = 1_000, 990
-ESTIMATE = PROMPT * INPUT + 3 * OUTPUT
+CEILING = PROMPT * INPUT + 3 * OUTPUT
+LOWEST = PROMPT + 3 * OUTPUT
 WHOLE = 10 * INPUT + CACHED + 100 * OUTPUT
 
 
@@ -32,6 +32,7 @@ def stop(place, monkeypatch):
         Relay, "on_client_disconnect", lambda relay: (on_client_disconnect(relay), left.set())
     )
     monkeypatch.setattr(limits, "DRAIN_S", 0)
+    monkeypatch.setattr(limits, "READ_ON_TOKENS_PER_S", 0.1)
 
     async def run(gateway, path=CHAT, *, model=place.model, stream=True, meanwhile=None, **script):
         content = script.pop("content", None)
@@ -71,17 +72,17 @@ async def test_a_cached_call_that_is_stopped_costs_its_real_usage(place, stop):
                 assert len(place.model.asked) == 1
 
 
-async def test_an_uncached_call_costs_the_estimate_and_counts_as_abandoned(place, stop):
+async def test_an_uncached_call_costs_the_ceiling_and_counts_as_abandoned(place, stop):
     async with Gateway(place.settings(ROUTE, max_abandoned=1)) as gateway:
         assert await stop(gateway) == WHOLE  # all output is paid, so this one does not count
-        assert await stop(gateway, cached_tokens=0) == ESTIMATE
+        assert await stop(gateway, cached_tokens=0) == CEILING
         assert (await place.chat(gateway)).error == (429, "too_many_abandoned")
 
 
 @pytest.mark.thorough
 async def test_reading_ends_when_the_output_costs_more_than_the_discount(place, stop):
     async with Gateway(place.settings(ROUTE)) as gateway:
-        assert await stop(gateway, tokens=9_000, pause_s=0.001) == ESTIMATE
+        assert await stop(gateway, tokens=9_000, pause_s=0.001) == CEILING
     assert PROMPT / OUTPUT < place.model.asked[0].sent < 9_000
 
 
@@ -92,9 +93,9 @@ async def test_reading_on_occupies_a_slot_and_has_a_deadline(place, stop, monkey
 
     async with Gateway(place.settings(ROUTE, max_calls_each=1)) as gateway:
         await stop(gateway, meanwhile=call_again)
-    monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.01)
+    monkeypatch.setattr(limits, "MAX_READ_ON_S", 0.01)
     async with Gateway(place.settings(ROUTE)) as gateway:
-        assert await stop(gateway, meanwhile=lambda: until(lambda: not place.held)) == ESTIMATE
+        assert await stop(gateway, meanwhile=lambda: until(lambda: not place.held)) == LOWEST
 
 
 async def test_stopping_before_the_last_word_does_not_save_hidden_reasoning(
@@ -103,7 +104,7 @@ async def test_stopping_before_the_last_word_does_not_save_hidden_reasoning(
     monkeypatch.setattr(limits, "DRAIN_S", 60)
     script = {"mode": "openai", "cached_tokens": 0, "reasoning": 50, "tokens": 4, "stops_at": 53}
     async with Gateway(place.settings(ROUTE)) as gateway:
-        assert await stop(gateway, **script) == ESTIMATE + 50 * OUTPUT
+        assert await stop(gateway, **script) == PROMPT * INPUT + (50 + 4) * OUTPUT
 
 
 @pytest.mark.extended
@@ -115,21 +116,22 @@ async def test_stopping_a_short_prompt_does_not_count_as_abandoned(place, stop, 
 
 
 async def test_a_pdf_that_cannot_be_counted_is_read_until_its_usage(place, stop, monkeypatch):
-    monkeypatch.setattr(limits, "MIN_USAGE_WAIT_S", 0)
-    route = ROUTE | {"prices": PRICES, "image_tokens": 9, "probe_usage": False}
+    monkeypatch.setenv("VENDOR_KEY", "key")
+    route = ROUTE | {"prices": PRICES, "image_tokens": 9, "secret_variable": "VENDOR_KEY"}
     pdf = [{"type": "file", "file": {"file_data": "JVBERi0x"}}]
     async with Gateway(place.settings(route)) as gateway:
-        assert await stop(gateway, content=pdf, pause_s=0.001) == ESTIMATE
+        assert await stop(gateway, content=pdf, pause_s=0.001) == CEILING
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(
-    ("choice", "cost"), first_in_ci([({}, ESTIMATE), ({"wait_for_usage": True}, WHOLE)])
-)
-async def test_a_joined_provider_must_opt_in(place, hub, stop, choice, cost):  # noqa: F811
-    lab = await hub.join("lab-c", (INPUT, OUTPUT), ROUTE | choice)
+async def test_a_cached_call_that_is_stopped_at_a_joined_provider_keeps_its_discount(
+    place,
+    hub,  # noqa: F811
+    stop,
+):
+    lab = await hub.join("lab-c", (INPUT, OUTPUT), ROUTE)
     async with Gateway(settings(place, order=["lab-c"])) as gateway:
-        assert await stop(gateway, model=lab.model) == cost
+        assert await stop(gateway, model=lab.model) == WHOLE
 
 
 async def test_stopping_does_not_save_a_cache_write(place, stop, monkeypatch):

@@ -3,7 +3,6 @@
 import asyncio
 import json
 from contextlib import asynccontextmanager, suppress
-from unittest.mock import AsyncMock
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -18,7 +17,7 @@ from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import CHAT
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.problems.errors import ApiError
-from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
+from tallystick_gateway.upstreams.estimates import new_tracker
 
 pytestmark = pytest.mark.thorough
 
@@ -137,19 +136,6 @@ def test_an_error_without_a_status_does_not_quote_the_output(place):
     assert "free output" not in str(vars(upstream_error(route, "m", quoting)))
 
 
-@pytest.mark.parametrize(("schema_bytes", "tokens"), [(10, 5), (100_000, 25_000)])
-async def test_the_server_counts_a_prompt_with_a_large_schema(
-    place, monkeypatch, schema_bytes, tokens
-):
-    for step, count in {"template": None, "text": 5, "probe": 25_000}.items():
-        monkeypatch.setattr(Estimator, f"_prompt_by_{step}", AsyncMock(return_value=count))
-    wanted = {"type": "json_schema", "json_schema": {"description": "x" * schema_bytes}}
-    body = MODEL | {"messages": HELLO, "response_format": wanted}
-    request = CHAT.parse(body, place.settings().routes)
-    used = await Estimator(request, None, None).prompt_only(new_tracker(request))
-    assert used.usage[Meter.INPUT] == tokens
-
-
 def test_checking_tool_choice_takes_linear_time(place):
     """A quadratic check would take half an hour for this, and run into the test's timeout."""
     body = MODEL | {"messages": HELLO, "tools": [{"type": "a"}] * 90_000}
@@ -191,7 +177,7 @@ async def test_a_request_that_offers_an_upgrade_to_http2_is_served(place):
 async def test_a_cancelled_prompt_counts_its_names_and_roles(place):
     place.model.mode, place.model.tokens, place.model.stops_at = "llama.cpp", 50, 10
     body = {"input": [{"role": "word " * 1_000, "content": "Go."}]}
-    async with Gateway(place.settings(AT_END | {"probe_usage": False})) as gateway:
+    async with Gateway(place.settings(AT_END)) as gateway:
         await cancel_after(place, gateway, "responses", body, b"w9 ")
     assert place.charged[0][0] > 500, (place.charged, place.model.asked[0].prompt_tokens)
 
@@ -200,7 +186,7 @@ async def test_a_cancelled_prompt_counts_its_names_and_roles(place):
 async def test_a_cancelled_prompt_does_not_count_options_as_tokens(place):
     place.model.mode, place.model.tokens, place.model.stops_at = "llama.cpp", 50, 10
     body = {"prompt": "Name a city.", "grammar": "root ::= " + '"Kiel" | ' * 500 + '"Cork"'}
-    async with Gateway(place.settings(AT_END | {"probe_usage": False})) as gateway:
+    async with Gateway(place.settings(AT_END)) as gateway:
         await cancel_after(place, gateway, "completions", body, b"w9 ")
     assert place.charged[0][0] <= place.model.asked[0].prompt_tokens, place.charged
 

@@ -71,8 +71,7 @@ class FakeModel:
         body = await request.json() if request.body_exists else {}
         if api not in self._mode.apis or api == "messages/count_tokens":
             self.probes.append(request.path)
-            is_ps = (self.mode, request.path) == ("ollama", "/api/ps")
-            return self._loaded_models() if is_ps else self._probe(request.path, body)
+            return self._probe(request.path, body)
         call = Answered(body, dict(request.headers), api)
         is_test = request.headers.get("X-Request-Id") == "health-check"
         (self.tests if is_test else self.asked).append(call)
@@ -104,12 +103,6 @@ class FakeModel:
         while self._count(body) > self.context and len(body.get(name, ())) > 1:
             body = body | {name: body[name][1:]}
         return min(self._count(body), self.context)
-
-    def _loaded_models(self) -> web.Response:
-        """Ollama loads a model for its first call."""
-        names = {_tagged(each.body["model"]) for each in self.asked if each.choices}
-        loaded = [{"name": x, "model": x, "context_length": self.context} for x in names]
-        return self._json({"models": loaded})
 
     def _probe(self, path: str, body: Json) -> web.Response:
         """Serves the requests that run no model."""
@@ -288,10 +281,6 @@ class FakeModel:
             scores = [(each["index"], each["relevance_score"]) for each in found["results"]]
             return self._json([{"index": i, "score": x, "meta_info": None} for i, x in scores])
         return self._json(found)
-
-
-def _tagged(model: str) -> str:
-    return model if ":" in model else f"{model}:latest"
 
 
 def _batch(value: Any) -> list[Any]:

@@ -75,8 +75,7 @@ _MODES = (
     # No `n` or cached tokens: openai/openai.go. Ignores `max_completion_tokens`: ollama/ollama
     # #7125. A failure ends the stream without an error: middleware/openai.go. Parallel tool calls
     # share index 0: NousResearch/hermes-agent#3468. Routes: server/routes.go. Observed with 0.24.0:
-    # it drops old messages to fit its context, `message_start` has a guess of the prompt, and
-    # `/api/ps` has the context of each loaded model.
+    # it drops old messages to fit its context, and `message_start` has a guess of the prompt.
     Mode(
         "ollama",
         apis=_OPENAI_APIS | {"messages"},

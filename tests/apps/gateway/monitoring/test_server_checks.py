@@ -291,8 +291,7 @@ async def test_a_server_that_scales_to_zero_gets_only_customers_calls(place, ser
         await place.chat(gateway)
         async with cured(place.directory, ProblemKind.SERVER_FAILS, server.url):
             server.failure = None
-    # The one other request went with the call, which woke the server anyway.
-    assert (len(place.model.asked), place.model.tests, place.model.probes) == (1, [], ["/api/ps"])
+    assert (len(place.model.asked), place.model.tests, place.model.probes) == (1, [], [])
 
 
 @pytest.mark.parametrize("is_stream", [False, True])

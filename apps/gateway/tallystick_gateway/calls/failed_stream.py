@@ -1,7 +1,7 @@
-"""Reads the prompt's counts that follow an abort.
+"""Reads the prompt's counts that follow an abort or an error event.
 
-When vLLM or SGLang is stopped, it aborts each stream, and only then sends the usage with the cache
-hit. The output counts in that usage are ignored, because they cover tokens that nobody received.
+vLLM and SGLang report the failure first, and only then the usage with the cache hit. The output
+counts in that usage are ignored, because they cover tokens that nobody received.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ async def read_prompt_usage(
         return
     with suppress(ApiError, RecursionError, *NETWORK_ERRORS):  # includes TimeoutError
         async with asyncio.timeout(limits.DRAIN_S):
-            while all(map(reader.read_after_abort, unread)):
+            while all(map(reader.read_after_failure, unread)):
                 if not (data := await body.read()):
                     return
                 unread = body.split(data, reader.retained)
