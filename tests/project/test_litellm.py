@@ -198,9 +198,9 @@ async def test_two_proxies_never_overspend_a_shared_budget(
             async with asyncio.timeout(60):
                 while await acme.holds.list_open("acme.usd"):  # noqa: ASYNC110
                     await asyncio.sleep(0.05)
-            # The server never reported this prompt, so it is estimated: two tokens for "Hello!".
+            # The server never reported this prompt, so it is free.
             charged = left - await acme.accounts.balance("acme.usd")
-            assert charged == 2 * INPUT + 20 * OUTPUT
+            assert charged == 20 * OUTPUT
             left -= charged
             model.stops_at = None
             assert await b.call(40) == 200

@@ -21,6 +21,7 @@ from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.store.providers import ProviderStore
+from tallystick_ledger.records import Release
 
 pytestmark = pytest.mark.extended
 TWICE = {"input": 2_000, "output": 8_000}
@@ -177,6 +178,6 @@ async def test_a_customer_abandons_calls(guide):
             break
         call.cancel()
         abandoned += 1
-        await until(lambda n=abandoned: len(guide.place.charged) == n)
+        await until(lambda n=abandoned: len(guide.place.sent(Release)) == n)
     assert call.result().error == (429, "too_many_abandoned")
     assert abandoned * 4_096 * a.prices[1] == stated("Disconnects")

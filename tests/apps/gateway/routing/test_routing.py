@@ -126,12 +126,13 @@ def _inner(event):
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("fault", "status", "output"),
-    [({"breaks_after": 2}, 200, 2), ({"tokens": 0}, 200, 0), ({"status": 400}, 400, None)],
+    ("fault", "status", "earned"),
+    [({"breaks_after": 2}, 200, 2 * 4), ({"tokens": 0}, 200, 7 * 3), ({"status": 400}, 400, 0)],
 )
 async def test_no_fallback_after_a_token_an_orderly_end_or_a_bad_request(
-    place, hub, fault, status, output
+    place, hub, fault, status, earned
 ):
+    """The server has not counted the prompt of the stream that breaks."""
     a, b = hub.labs.values()
     vars(a.model).update(fault)
     async with Gateway(settings(place)) as gateway:
@@ -141,7 +142,7 @@ async def test_no_fallback_after_a_token_an_orderly_end_or_a_bad_request(
         "lab-a",
         [],
     )
-    assert await hub.earned() == ({} if output is None else {"lab-a": a.cost(output)})
+    assert await hub.earned() == ({"lab-a": earned} if earned else {})
 
 
 @pytest.mark.extended
