@@ -41,7 +41,6 @@ from tallystick_gateway.billing.hold_journal import Journal, RecordedUsage
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.customers.claims import Claims
-from tallystick_gateway.customers.rate_limits import RebateLimit
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.store.async_database import AsyncDatabase
@@ -79,9 +78,7 @@ class _TrafficGenerator:
         self._database = database = AsyncDatabase(Database(place.gateway), is_shared=False)
         # No sample call is interrupted, so there is no claim to any provider.
         claims = Claims(client, database, lambda _: None)
-        self._holds = Holds(
-            client, journal, WaitQueue(), _ignore, RebateLimit(database).admit, claims
-        )
+        self._holds = Holds(client, journal, WaitQueue(), _ignore, claims)
 
     async def write(self, settings: Settings, behind_ns: memoryview) -> None:
         client, keys = self._client, ApiKeys(self._place.gateway)

@@ -21,7 +21,7 @@ Parties = tuple[PrincipalId, AccountId]  # a customer, and the account that it p
 class Savings:
     """One worker's sums of what each customer may have saved, less a share of what it has paid.
 
-    A provider's allowance is that of its most expensive model so far. A positive sum falls by one
+    A provider's most expensive model so far sets its allowance. A positive sum falls by one
     allowance in each `ALLOWANCE_PERIOD_S`. Amounts are in minor units.
     """
 
