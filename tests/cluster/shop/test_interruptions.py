@@ -25,9 +25,10 @@ SHORT, LONG, TWO_DAYS = 20, 15 * 60 + 5, 2 * 86_400  # LONG outlasts a hold
 PREPAID, TRIAL, SUBSIDY = "prepaid", "on trial", "with a subsidy"
 CREDIT, MANDATE = "on credit", "under a mandate"
 BUDGET, TIGHT_BUDGET = "with a budget", "with a tight budget"
-# What the interrupted call costs: three or four tokens after a cached prompt, the whole call, or
-# nothing. The estimate of a prompt can differ from its count by a token.
-PART, WHOLE, FREE = range(9_999 * 300 + 45_000, 10_001 * 300 + 60_001), [completed_cost()], [0]
+# What the interrupted call costs: three or four tokens, after a cached prompt if the server could
+# still count it; the whole call; or nothing.
+PART = [prompt * 300 + output * 15_000 for prompt in (0, 10_000) for output in (3, 4)]
+WHOLE, FREE = [completed_cost()], [0]
 
 
 @pytest.fixture(scope="module")
