@@ -116,7 +116,7 @@ OWN: Final[Panels] = {
         ),
         "hold": _sdk_entry("hold:list_app", "List holds and their remaining amounts."),
         "claim": _sdk_entry("claim:app", "List, pay or waive charges that exceeded a hold."),
-        "meter": _sdk_entry("meter.command:app", "Price usage and pay for it in one step."),
+        "meter": _sdk_entry("meter:app", "Price usage and pay for it in one step."),
         "prices": _sdk_entry("prices:app", "Look up prices in public price catalogs, offline."),
     },
     "Selling": {
@@ -149,7 +149,7 @@ OWN: Final[Panels] = {
         "key": _sdk_entry("key.command:app", "Create, delegate, revoke and recover signing keys."),
         "limit": _sdk_entry("limit:app", "Set spending limits on keys and accounts."),
         "mandate": _sdk_entry(
-            "meter.command:mandate_app", "Authorize a seller to charge an account, up to a cap."
+            "meter:mandate_app", "Authorize a seller to charge an account, up to a cap."
         ),
         "grant": _sdk_entry("grant:grant_app", "Pay a share of another principal's usage."),
         "list": _sdk_entry("grant:list_app", "Register the sellers or models that a grant covers."),

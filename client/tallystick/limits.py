@@ -286,16 +286,15 @@ CHUNK_GAP_S: Final = 5.0
 REFUND_PAUSES_S: Final = (0.1, 0.5, 2.0)
 # Up to this age, a hold is accepted although the card's time-dependent prices have changed.
 HOLD_PRICES_S: Final = 60.0
-# The least time for which an accepted hold is locked. Its payer's renewals count until then.
-MIN_CLAIM_S: Final = 3_600
-# A lock outlasts its call by this much, for a slow capture and for the clock of the locks' store.
-CLAIM_MARGIN_S: Final = 60
+# How long an expired hold accepts a late capture, if the client lacks the ledger's genesis.
+HOLD_GRACE_S: Final = 3_600.0
+# `payments.meter` waits for the ledger's clock if a time of use is at most this far ahead, and then
+# a little longer, because the leader may have changed.
+MAX_EARLY_USAGE_S: Final = 60.0
+EARLY_USAGE_MARGIN_S: Final = 0.25
 # The most checks of `holds.accept` that share a read, and their wait while another is in flight.
 MAX_CHECKS_PER_READ: Final = 256
 CHECK_INTERVAL_S: Final = 0.005
-# In each such period, a client looks for the grants of this many payers whose holds have grown.
-SUBSIDY_CHECK_EVERY_S: Final = 600.0
-MAX_SUBSIDY_CHECKS: Final = 1_000
 # The entries in each cache of prepared terms or prices. A full cache starts again.
 MAX_PREPARED: Final = 256
 # How fast other clients are assumed to use up a payee's quota between two reads of it.

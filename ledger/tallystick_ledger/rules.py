@@ -22,7 +22,7 @@ FIFTH: Final = 5
 # The newest version that this release supports.
 NEWEST: Final = 5
 # The version that new ledgers start with. Release 0.7.0 cannot read a newer genesis.
-DEFAULT: Final = 3
+DEFAULT: Final = NEWEST
 
 
 @dataclass(frozen=True, slots=True)

@@ -99,7 +99,7 @@ class Caller:
         self.market.wait(120)
 
     def capture(self, usage, *, final=True):
-        options = {"final": final, "signer": self.payee}
+        options = {"final": final, "cap": self.call.is_capped, "signer": self.payee}
         done = self.holds.capture_usage(self.call.hold, usage_text(usage), **options)
         self.books.capture(self.call, self.market.booked(done.receipt), usage)
         if final:
@@ -128,9 +128,9 @@ class Caller:
         return self.call
 
     def book_timed_records(self, reports, estimates=()):
-        """Books the captures and refunds that the SDK has timed. Each capture must be a report."""
+        """Books the records that the SDK has timed. Each capture must be a report."""
         call, reported = self.call, {price(each, self.call.prices): each for each in reports}
-        kinds = Kind.CAPTURE, Kind.RELEASE, Kind.REFUND
+        kinds = Kind.EXTEND, Kind.CAPTURE, Kind.RELEASE, Kind.REFUND
         wanted = HistoryFilter(kinds, Outcome.EXECUTED, since_ns=self.books.now_ns)
         options = {"wanted": wanted, "oldest_first": True, "with_conts": True, "signer": self.payee}
         for entry in self.market.client.history(self.accounts[1], **options):
@@ -139,6 +139,8 @@ class Caller:
                 assert record.amount in reported, "the SDK captured a usage that nobody reported"
                 usage = reported[record.amount]
                 self.books.capture(call, number, usage, is_estimate=usage in estimates)
+            elif entry.kind is Kind.EXTEND and record.hold == call.hold:
+                self.books.extend(call, call.maximum + record.additional)
             elif entry.kind is Kind.REFUND:
                 (cited,) = (each for each in call.payments if each.number == record.cited)
                 self.books.refund(cited, record.amount)
@@ -160,6 +162,22 @@ def metered(market):
     terms |= caller.tagging()
     usage = ServedUsage(NO_ID, NO_ID, lines)
     receipt = market.client.payments.meter(*caller.accounts, caller.cost, usage=usage, **terms)
+    number = market.booked(receipt)
+    market.books.reserve(call, caller.cost)
+    market.books.capture(call, number, caller.usage)
+    return call
+
+
+def dated(market):
+    """Reports a usage after a price change. It costs what it did when it was used."""
+    caller = Caller(market, "metered")
+    call, used_ns = caller.call, time.time_ns()
+    market.change_prices(call.seller)
+    market.wait(market.rng.choice((60, DAY_S // 2, 6 * DAY_S)))
+    terms = {"model": call.model, "usage": usage_text(caller.usage), **caller.signing()}
+    if "mandate" not in terms:  # a payer cannot read whose account it pays
+        terms["card"] = caller.card
+    receipt = market.client.payments.meter(*caller.accounts, occurred_at_ns=used_ns, **terms)
     number = market.booked(receipt)
     market.books.reserve(call, caller.cost)
     market.books.capture(call, number, caller.usage)
@@ -195,7 +213,6 @@ def growing(market):
         caller.meanwhile()
         for part in (1, 2, 3):
             hold.observe_usage(usage_text(part_of(caller.usage, part, 3)))
-    market.books.extend(caller.call, hold.maximum)
     caller.book_timed_records([caller.usage])
     market.books.close(caller.call)
     assert caller.call.cost == caller.cost

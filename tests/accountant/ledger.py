@@ -7,6 +7,7 @@ import shlex
 import shutil
 import time
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 from unittest import mock
 
@@ -14,6 +15,7 @@ import pytest
 from tests.accountant.model import owner, unit
 from tests.cli.commands.command_line import commands_built_once
 from tests.client.cluster_profile import cluster_in
+from tests.client.fake_node import make_genesis
 from tests.client.whole_command import run
 from tests.earlier_clock import earlier_clock
 
@@ -44,11 +46,12 @@ def running_node(directory):
 
 
 @contextmanager
-def fake_node(directory):
+def fake_node(directory, **options):
     """Starts no process, but has no receipts, and its histories lack channels."""
     with ExitStack() as stack:
         behind_ns = stack.enter_context(earlier_clock(int(time.time() - _START.timestamp())))
-        stack.enter_context(cluster_in(directory))
+        genesis = replace(make_genesis(**options), reference_window_ns=100 * DAY_S * SECOND)
+        stack.enter_context(cluster_in(directory, genesis))
         yield Node(stack, directory, behind_ns)
 
 

@@ -75,6 +75,7 @@ class Call:
     maximum: int = 0
     reserved: dict = field(default_factory=dict)  # by grant
     held: Counter = field(default_factory=Counter)  # by account
+    held_at_expiry: Counter = field(default_factory=Counter)
     charged: int = 0
     usage: dict = field(default_factory=dict)  # of the last capture
     served: dict = field(default_factory=dict)  # the final usage of a stream
@@ -138,6 +139,7 @@ class Accountant:
         self.now_ns = 0
         self.entries, self.calls, self.grants = [], [], []
         self.credit_limits = Counter()
+        self.has_old_rules = False  # under which a grant pays its fraction of the first hold
 
     def move(self, payer, payee, amount, kind="other", call=None, grant=None):
         self.entries.append(Entry(self.now_ns, kind, payer, payee, amount, call, grant))
@@ -188,27 +190,70 @@ class Accountant:
         self.calls.append(call)
 
     def extend(self, call, maximum):
-        call.held[call.customer] += maximum - call.maximum
+        rest = maximum - call.maximum
+        for grant in () if self.has_old_rules else call.reserved:
+            wanted = min(int(maximum * grant.ratio), grant.cap or maximum) - call.reserved[grant]
+            more = min(max(wanted, 0), self._free_funds(grant), rest)
+            call.reserved[grant] += more
+            call.held[grant.account] += more
+            rest -= more
+        call.held[call.customer] += rest
         call.maximum = maximum
+
+    def _free_funds(self, grant):
+        return 0 if grant.has_ended else self.available(grant.account)
+
+    def _shares_of_hold(self, call, amount):
+        """Returns what each grant pays of a further amount that the open hold covers."""
+        if self.has_old_rules:
+            before, after = (
+                split(min(each, call.first_maximum), call.first_maximum, call.reserved)
+                for each in (call.charged, call.charged + amount)
+            )
+            return {grant: after[grant] - before[grant] for grant in after}
+        shares = self._ratios(call, amount, lambda grant: call.held[grant.account])
+        # After rounding, the customer's reservation may lack a little, which the grants then pay.
+        lacking = max(0, amount - sum(shares.values()) - call.held[call.customer])
+        for grant, share in shares.items():
+            shares[grant] += (more := min(lacking, call.held[grant.account] - share))
+            lacking -= more
+        return shares
+
+    def _shares_after_expiry(self, call, amount):
+        def funds(grant):
+            return min(call.held_at_expiry[grant.account], self._free_funds(grant))
+
+        return {} if self.has_old_rules else self._ratios(call, amount, funds)
+
+    def _ratios(self, call, amount, funds):
+        """Brings each grant to its ratio of the charge, as far as its funds and the amount go."""
+        shares, total = {}, call.charged + amount
+        for grant in call.reserved:
+            paid = sum(each.shares.get(grant, 0) for each in call.payments)
+            shares[grant] = min(max(int(total * grant.ratio) - paid, 0), funds(grant), amount)
+            amount -= shares[grant]
+        return shares
 
     def capture(self, call, number, usage, *, is_estimate=False):
         """Charges the usage so far. What the hold lacks comes from the balance, or is owed."""
         total = price(usage, call.prices)
         total = min(total, call.maximum) if call.is_capped else total
         increase = total - call.charged
-        from_hold = min(increase, call.held.total())
-        before, after = (
-            split(min(each, call.first_maximum), call.first_maximum, call.reserved)
-            for each in (call.charged, call.charged + from_hold)
-        )
-        shares = {x: after[x] - before[x] for x in after if after[x] != before[x]}
+        from_hold, available = min(increase, call.held.total()), self.available(call.customer)
+        if from_hold:
+            shares = self._shares_of_hold(call, from_hold)
+            covered = from_hold
+            call.held.subtract({grant.account: share for grant, share in shares.items()})
+            call.held[call.customer] -= from_hold - sum(shares.values())
+        else:
+            shares = self._shares_after_expiry(call, increase)
+            covered = sum(shares.values())
+        shares = {grant: share for grant, share in shares.items() if share}
         paid = increase
         if unit(call.customer) != "IOU":  # the stories stay within a member's maximum debt
-            paid = min(increase, from_hold + self.available(call.customer))
+            paid = min(increase, covered + available)
         if paid < increase:
             call.debt, call.debt_since_ns = increase - paid, self.now_ns
-        call.held.subtract({grant.account: share for grant, share in shares.items()})
-        call.held[call.customer] -= from_hold - sum(shares.values())
         payment = self.pay(call, number, call.customer, paid, shares)
         payment.added = {x: usage.get(x, 0) - call.usage.get(x, 0) for x in usage | call.usage}
         call.usage = payment.usage = usage
@@ -216,7 +261,7 @@ class Accountant:
         call.charged = total
 
     def close(self, call):
-        call.held.clear()
+        call.held_at_expiry, call.held = call.held, Counter()
         for grant in call.reserved:
             if grant.has_ended:
                 self.end_grant(grant)

@@ -14,7 +14,7 @@ from tallystick.statements.cache import _sums
 STEPS = (
     *(calls.short, calls.growing, calls.late, calls.overrun) * 2,
     *(calls.long, calls.estimated, calls.estimated, calls.killed),
-    *(calls.metered, calls.twins, calls.joint_expiry, Market.make_grant),
+    *(calls.metered, calls.dated, calls.twins, calls.joint_expiry, Market.make_grant),
     *(Market.transfer, Market.channel, Market.exchange, Market.settle_netting),
 )
 CORRECTIONS = (

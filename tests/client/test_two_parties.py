@@ -93,7 +93,7 @@ def underpay(ledger, provider):
     until(lambda: not ledger.holds.list_open("consumer.usd"), "the end of the stopped stream")
     mandated = next(x.made for x in ledger.history("consumer.usd") if x.kind is ts.Kind.RESERVE)
     assert "mandate" in call(mandated).json()["error"]
-    assert call(reserve(1, overrun=ts.Overrun.CAP)).status_code == 402
+    assert call(reserve(1, overrun=ts.Overrun.DEBT, debt_limit=1)).status_code == 402
     with ThreadPoolExecutor(10) as threads:
         responses = threads.map(call, [reserve(offer["amount"])] * 10)
     assert sorted(each.status_code for each in responses) == [200] + [402] * 9

@@ -85,6 +85,10 @@ def capture(
     final: Annotated[
         bool, typer.Option("--final", help="Close the hold and release the remaining funds.")
     ] = False,
+    cap: Annotated[
+        bool,
+        typer.Option("--cap", help="If the usage costs more than the hold, charge the whole hold."),
+    ] = False,
     delivered: _Delivered = 0,
 ) -> None:
     """Charge a hold. Give the total cost so far, including earlier captures.
@@ -108,7 +112,13 @@ def capture(
         if amount:
             billed = opened.amount(amount, row.payee_account).steps
             receipt = opened.client.holds.capture(
-                hold_id, billed, final=final, usage=served, destination=to, delivered=delivered
+                hold_id,
+                billed,
+                final=final,
+                usage=served,
+                destination=to,
+                delivered=delivered,
+                cap=cap,
             )
         else:
             counted, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
@@ -119,6 +129,7 @@ def capture(
                 tier=tier or (STANDARD if reading is None else reading.tier),
                 region=region or ("" if reading is None else reading.region),
                 final=final,
+                cap=cap,
             )
             billed, receipt = by_card.amount, by_card.receipt
         charged = _CaptureResult.of(opened, row, billed)
@@ -163,6 +174,8 @@ class _CaptureResult:
         if self.claimed:
             owed = opened.format_for(self.claimed, account)
             return f"Charged {written} so far, of which {owed} became a claim."
+        if self.row.has_expired:
+            return f"Captured {written} in all, after the hold's expiry."
         rest = opened.format_for(self.row.rest, account)
         return f"Captured {written} so far; {rest} {'released' if final else 'left'}."
 
@@ -177,7 +190,9 @@ def release(options: Options, hold: HoldArgument, reason: _Reason = 0) -> None:
     with options.session(sends=True, owner=hold_party_matcher(hold_id, of_payer=False)) as opened:
         receipt = opened.client.holds.release(hold_id, reason=reason)
         row = refetch_hold(opened, hold_id)
-        back = "" if row is None else opened.format_for(row.rest, row.payee_account)
+        back = (
+            "" if row is None or row.has_expired else opened.format_for(row.rest, row.payee_account)
+        )
     options.signed(
         receipt,
         f"Released {hold_id.hex()}" + (f"; {back} returned." if back else "."),

@@ -114,10 +114,8 @@ def make(
 ) -> None:
     """Create a grant of AMOUNT that pays a share of another principal's charges.
 
-    When a hold is placed, the grant reserves --ratio of it, up to --cap and its remaining funds. It
-    then pays that fraction of the charge. With --ratio 0.4 --cap 2, it pays 0.40 of a charge of 1
-    under a hold of 5, but only 0.10 under a hold of 20. Grants never pay for extensions, overruns
-    or late captures.
+    The grant pays --ratio of each charge, up to --cap and its remaining funds. With --ratio 0.4
+    --cap 2, it pays 0.40 of a charge of 1, and 2 of a charge of 10. Grants never pay for overruns.
     """
     lists, share = [_list(text) for text in (models, regions)], _parse_ratio(ratio)
     with options.session(sends=True, owner=pool) as opened:

@@ -19,7 +19,7 @@ from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
-from tallystick.reading.posting import OF_RECORDS
+from tallystick.reading.posting import OF_RECORDS, is_split
 from tallystick.texts.timestamps import format_instant
 from tallystick_cli.support.charge_descriptions import Bills
 from tallystick_cli.support.formatting import listed
@@ -284,8 +284,7 @@ class RecordWriter:
         if record.data:
             phrase = self._describe(record)
             is_movement = record.kind in OF_RECORDS
-            is_pinned = any(effect.cause is Cause.PIN for effect in effects)
-            is_for_people = not effects or not record.ok or (is_movement and not is_pinned)
+            is_for_people = not effects or not record.ok or (is_movement and not is_split(record))
             yield _HistoryLine(_kind_name(record) or "", record.code.name, phrase, is_for_people)
         why = format_reason(record.record, self.names) if record.ok and record.data else ""
         bill = ""

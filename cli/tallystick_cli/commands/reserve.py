@@ -31,6 +31,7 @@ from tallystick_cli.support.options import (
 from tallystick_cli.support.session import Session
 from tallystick_ledger import records
 from tallystick_ledger.ids import NO_ID, AccountId, Amount, HoldId, NameId
+from tallystick_ledger.records.pricing_terms import UNSTATED
 
 reserve_app = typer.Typer(help="Place a hold on funds for a payee.")
 extend_app = typer.Typer(help="Increase a hold or extend its expiry.")
@@ -65,7 +66,7 @@ class _PricingOptions:
             return self.quote_terms(quote)
         if card or self.model:
             return self.card_terms(read_card(opened, card))
-        if self.overrun is not records.Overrun.REJECT:
+        if self.overrun not in {UNSTATED, records.Overrun.REJECT}:
             raise InvalidArgument("--overrun requires --card or --quote.")
         return None
 
@@ -137,9 +138,12 @@ def reserve(
         ),
     ] = "",
     overrun: Annotated[
-        Overrun,
-        typer.Option(help="How to handle charges that exceed AMOUNT. Requires --card or --quote."),
-    ] = Overrun.REJECT,
+        Overrun | None,
+        typer.Option(
+            help="How to handle charges that exceed AMOUNT. Requires --card or --quote. Default: "
+            "cap, which also allows a late capture."
+        ),
+    ] = None,
     debt_limit: Annotated[
         str,
         typer.Option(
@@ -177,7 +181,7 @@ def reserve(
             tier or [],
             region or [],
             parse_id("tag", end_user) if end_user else NO_ID,
-            records.Overrun[overrun.name],
+            UNSTATED if overrun is None else records.Overrun[overrun.name],
             _debt_limit(opened, overrun, debt_limit, parsed, debit),
         )
         terms = bound.terms(opened, card, quoted)
@@ -267,7 +271,7 @@ def _maximum(opened: Session, hold: HoldId, sent: int) -> int:
 
 
 def _debt_limit(
-    opened: Session, overrun: Overrun, text: str, amount: ParsedAmount, debit: AccountId
+    opened: Session, overrun: Overrun | None, text: str, amount: ParsedAmount, debit: AccountId
 ) -> int:
     if (overrun is Overrun.DEBT) != bool(text):
         raise InvalidArgument(

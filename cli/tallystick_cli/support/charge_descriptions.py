@@ -110,7 +110,7 @@ class Bills:
     def pricing_basis(self, record: Record | Raw | None, at_ns: TimestampNs) -> Priced | None:
         """Returns a charge's rate card, model and pricing time, or None if unavailable."""
         if isinstance(record, Meter):
-            card, model = record.card, record.model
+            card, model, at_ns = record.card, record.model, TimestampNs(record.priced_at_ns(at_ns))
         elif isinstance(record, Capture) and record.hold in self._holds:
             card, model, at_ns = self._holds[record.hold]
         else:

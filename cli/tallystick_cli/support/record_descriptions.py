@@ -59,6 +59,7 @@ EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
     Cause.CLAW_BACK: ("grant taken back", "grant taken back"),
     Cause.GRANT: ("granted", "granted"),
     Cause.PIN: ("reserved", "payer reserved"),
+    Cause.INCREASE: ("reserved more", "payer reserved more"),
     Cause.NETTING: ("set off", "set off"),
     Cause.NETTED: ("settled", "settled"),
     Cause.POSITION: ("due in netting", "due in netting"),

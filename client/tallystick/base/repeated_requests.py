@@ -2,6 +2,8 @@
 
 Two requests are the same if their kind, accounts, amount and terms are equal. Times, nonces,
 signatures and a channel's voucher key do not count, because each attempt may compute new ones.
+A hold with the default overrun policy, CAP, also repeats one with REJECT. The time of use
+counts only between two DATED charges.
 """
 
 from dataclasses import fields, is_dataclass, replace
@@ -25,16 +27,20 @@ from tallystick.errors.key_lookups import KeyLookup
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.results import Created
 from tallystick_ledger.codes import Code
-from tallystick_ledger.records import Channel, Record
+from tallystick_ledger.records import Channel, Meter, Overrun, Record, Reserve
 
 _COMPUTED: Final = frozenset(
-    {"expires_at_ns", "occurred_at_ns", "not_after_ns", "nonce", "signature"}
+    {"expires_at_ns", "occurred_at_ns", "is_dated", "not_after_ns", "nonce", "signature"}
 )
 
 
 def is_same_request(one: Record, other: Record) -> bool:
     if isinstance(one, Channel) and isinstance(other, Channel):
         one = replace(one, key=other.key)
+    if isinstance(one, Reserve) and isinstance(other, Reserve):
+        one = _with_policy_of(one, other)
+    if isinstance(one, Meter) and isinstance(other, Meter) and _are_two_events(one, other):
+        return False
     if one == other:
         return True
     # Attaching a quote is optional. A quote's ID depends on its nonce, so the quotes themselves are
@@ -45,13 +51,24 @@ def is_same_request(one: Record, other: Record) -> bool:
     return _terms(one, ignored) == _terms(other, ignored)
 
 
+def _are_two_events(one: Meter, other: Meter) -> bool:
+    return one.is_dated and other.is_dated and one.occurred_at_ns != other.occurred_at_ns
+
+
+def _with_policy_of(request: Reserve, first: Reserve) -> Reserve:
+    terms, first_policy = request.terms, first.terms and first.terms.overrun
+    if terms and terms.overrun is Overrun.CAP and first_policy is Overrun.REJECT:
+        return replace(request, terms=replace(terms, overrun=Overrun.REJECT))
+    return request
+
+
 def _terms(value: object, ignored: list[object]) -> object:
     """Returns a record or a field in comparable form, with None for each value in `ignored`."""
     if value in ignored:
         return None
     if not is_dataclass(value):
         return value
-    names = [each.name for each in fields(value) if each.name not in _COMPUTED]
+    names = [each.name for each in fields(value) if each.compare and each.name not in _COMPUTED]
     return type(value), [_terms(getattr(value, name), ignored) for name in names]
 
 

@@ -96,7 +96,7 @@ class HoldExhausted(TallystickError):  # noqa: N818 - a public name
 
 
 class HoldNotAccepted(TallystickError):  # noqa: N818 - a public name
-    """`holds.accept` refused a caller's hold. Do not serve the call. The hold is unchanged.
+    """`holds.accept` refused a caller's hold. Do not serve the call. It costs nothing.
 
     Attributes:
         reason: `not_found` (also for other accounts), `mandate`, `used`, `terms`, `amount` or

@@ -282,9 +282,11 @@ class CardRefused(
     """The rate card's state, price lines or start time do not allow this operation."""
 
 
-class PriceRefused(RecordRefused, codes="PRICE_NOT_AGREED PRICE_MISMATCH"):
-    """The pricing terms do not allow this usage, or the usage's price differs from the amount in
-    the record.
+class PriceRefused(
+    RecordRefused, codes="PRICE_NOT_AGREED PRICE_MISMATCH USAGE_TOO_EARLY USAGE_TOO_OLD"
+):
+    """The pricing terms do not allow this usage or its time, or the usage's price differs from the
+    amount in the record.
     """
 
 

@@ -2,38 +2,36 @@
 
 The payer chose everything about the hold, so all of it is read from the ledger and compared.
 
-A *lock* keeps one hold from serving two calls. Each process has its own locks, and workers share
-one through the callback that `holds.accept` takes as `claim`.
+The TAKE record keeps one hold from serving two calls, in whichever process they arrive.
 
 Invariants:
 
-1. A refusal writes nothing to the ledger, because the hold may be paying for another call.
-2. This process locks a hold before it reads the hold. It drops that lock early only if the ledger
-   has closed the hold.
-3. The workers' shared lock comes last, so that a hold that fails another check stays usable.
-4. A call stops serving, and captures, before its locks end, however often the payer renews. So a
-   second call finds a lock, a capture or a closed hold, unless the first call has cost nothing.
+1. TAKE comes after all other checks, so that a hold that fails one of them stays usable.
+2. Only the call that has taken a hold may release it, because the hold may be paying for another.
 """
 
 import asyncio
-import inspect
 import math
-from collections import OrderedDict
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, fields
-from typing import Final, TypeAlias
 
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.refusal_details import format_amount
-from tallystick.errors import HoldNotAccepted, InvalidArgument, TallystickError
+from tallystick.errors import (
+    HoldExpired,
+    HoldNotAccepted,
+    HoldRefused,
+    InvalidArgument,
+    TallystickError,
+)
 from tallystick.holding._extension import ExtendedHold
 from tallystick.holding._hold import Hold, HoldRecords
 from tallystick.holding._presented import PresentedHolds
 from tallystick.holding._records_fast_path import ReserveRecord
 from tallystick.holding._renewal import charging
 from tallystick.holding._served import PayerExtender, ServedHold
+from tallystick.holding._settlement import Settlement
 from tallystick.holding._state import hold_state
 from tallystick.holding.offers import find_mismatch
 from tallystick.keys.keyfile import Signer
@@ -41,20 +39,8 @@ from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import NO_ID, NS_PER_S, AccountId, HoldId
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.records import Capture, CaptureSource, CardTerms, Release, SignedQuote
+from tallystick_ledger.records import CardTerms, SignedQuote, Take
 from tallystick_ledger.state_rows import HoldRow, HoldStatus
-
-SharedLock: TypeAlias = Callable[[HoldId, int], Awaitable[object] | object]
-
-
-@dataclass(slots=True)
-class _Lock:
-    until_ns: float = math.inf  # until the hold has been read
-
-
-# The locks of all clients of this process. The key includes the caller's account, so that a caller
-# who presents another's hold cannot block it. Each operation is atomic among threads.
-_LOCKS: Final[OrderedDict[tuple[AccountId, HoldId], _Lock]] = OrderedDict()
 
 
 class AcceptedExtender(PayerExtender):
@@ -103,8 +89,6 @@ class AcceptedExtender(PayerExtender):
 class AcceptedHold(ServedHold):
     """A hold that only its payer could extend, so serving must stop before it expires."""
 
-    _lock = _Lock()
-
     def __init__(
         self,
         client: HoldRecords,
@@ -116,13 +100,6 @@ class AcceptedHold(ServedHold):
     ) -> None:
         super().__init__(client, row, terms, payee, quote=quote)
         self._extender = AcceptedExtender(self._connection, row.maximum, payee, None)
-
-    def _start_lock(self, lock: _Lock) -> int:
-        """Sets the end of the lock and of the call, and returns the lock's length in seconds."""
-        keep_s = max(limits.MIN_CLAIM_S, math.ceil(self.life_s) + limits.CLAIM_MARGIN_S)
-        self._lock, lock.until_ns = lock, self._connection.time_in(keep_s)
-        self._extender.serve_until_ns = lock.until_ns - limits.CLAIM_MARGIN_S * NS_PER_S
-        return keep_s
 
     def left_s(self) -> float:
         end_ns = min(self.expires_at_ns, self._extender.serve_until_ns)
@@ -140,31 +117,6 @@ class AcceptedHold(ServedHold):
         prices = await self._read_prices(terms)
         return prices.open_windows(self._meter.created_at_ns) == prices.open_windows(now_ns)
 
-    def _has_lapsed(self) -> bool:
-        """Whether the lock has ended unused, so that the hold may be paying for another call."""
-        is_used = self.observed or self.captured or self._meter.unpriced
-        return not is_used and self._connection.ledger_time.now_ns() >= self._lock.until_ns
-
-    def _begin_observing(self, source: CaptureSource) -> None:
-        if self._has_lapsed():
-            raise self._cut_for_time()
-        super()._begin_observing(source)
-
-    async def _send_in_order(self, record: Capture | Release, payee: Signer) -> Receipt:
-        if self._has_lapsed():
-            raise self._cut_for_time()
-        return await super()._send_in_order(record, payee)
-
-    async def _finish(self, payee: Signer) -> None:
-        if self._has_lapsed():
-            self._on_closed()
-        await super()._finish(payee)
-
-    def _on_closed(self) -> None:
-        super()._on_closed()
-        if _LOCKS.get(key := (self.payer_account, self.id)) is self._lock:
-            _LOCKS.pop(key, None)
-
 
 @dataclass(frozen=True, slots=True)
 class AcceptRequest:
@@ -180,7 +132,6 @@ class AcceptRequest:
     quote: SignedQuote | None
     min_amount: int
     duration_s: float
-    shared_lock: SharedLock | None
     payee: Signer
     deadline_s: float | None
 
@@ -195,28 +146,13 @@ class AcceptRequest:
             raise InvalidArgument("quote must be the quote that the terms refer to.")
 
     async def open(self) -> Hold:
-        """Locks the hold in this process, checks it, and returns it. A failure drops the lock."""
-        hold = _parse_id(self.hold)
-        _forget_old_locks(self.connection.time_in(0))
-        key, lock = (self.payer_account, hold), _Lock()
-        if _LOCKS.setdefault(key, lock) is not lock:  # another call has locked the hold first
-            raise HoldNotAccepted("used")
-        try:
-            return await self._accept(hold, lock, TimeLeft(self.deadline_s))
-        except BaseException:
-            _LOCKS.pop(key, None)
-            raise
-
-    async def _accept(self, hold: HoldId, lock: _Lock, time: TimeLeft) -> Hold:
-        """Checks a hold that this process has locked, and returns the payee's handle to it.
-
-        It also sets the end of `lock`, takes the workers' shared lock, and counts the hold against
-        the payee's quotas.
+        """Checks the hold, takes it, and returns the payee's handle to it.
 
         Raises:
             HoldNotAccepted: The hold fails a check.
             PayeeOverloaded: The payee's quotas would not cover the hold's capture.
         """
+        hold, time = _parse_id(self.hold), TimeLeft(self.deadline_s)
         admission = hold_state(self.connection).admission
         accounts = self.payer_account, self.payee_account
         found = await self.presented.read(hold, accounts, self.payee, time)
@@ -227,23 +163,50 @@ class AcceptRequest:
             raise HoldNotAccepted("mandate")
         if row.status is HoldStatus.EXPIRED:
             raise self._refusal("expiry", record)
-        # A hold that this client has admitted is paying for a call, even before its first capture.
-        if not row.is_open or row.captured or admission.has_admitted(hold):
+        if not row.is_open or row.captured or row.is_taken:
             raise HoldNotAccepted("used")
         min_expiry_ns = self.connection.time_in(self.duration_s + limits.CAPTURE_MARGIN_S)
         if mismatch := find_mismatch(record, self.terms, self.min_amount, min_expiry_ns):
             raise self._refusal(mismatch, record)
-        accepted = AcceptedHold(self.holds, row, self.terms, self.payee, quote=self.quote)
+        # The offered terms say whether to cap, but a hold that has REJECT allows no late capture.
+        terms = self.terms if record.terms == self.terms else record.terms
+        accepted = AcceptedHold(self.holds, row, terms, self.payee, quote=self.quote)
         if not await accepted.has_current_prices():
             raise HoldNotAccepted("terms", "Other prices apply at this time: place a new hold.")
         quota = await admission.admit_presigned(self.payee, time)
-        keep_s = accepted._start_lock(lock)  # noqa: SLF001 - of this module
-        await self._lock_among_workers(hold, keep_s)
-        # The expiry is checked again, because the waits for prices, quota and lock took time.
-        if accepted.left_s() < self.duration_s + limits.CAPTURE_MARGIN_S:
-            raise self._refusal("expiry", record)
+        # This client may have placed the hold for a call, or have accepted it during the waits.
+        if admission.has_admitted(hold):
+            raise HoldNotAccepted("used")
         admission.on_placed(quota, hold, row.expires_at_ns)
+        await self._take(accepted, time)
+        if accepted.left_s() < self.duration_s + limits.CAPTURE_MARGIN_S:
+            self._release(accepted)
+            raise HoldNotAccepted("expiry", "Taking it took too long: place another.")
         return accepted
+
+    async def _take(self, hold: Hold, time: TimeLeft) -> None:
+        """Sends TAKE, and releases the hold if that succeeds after its caller was cancelled."""
+
+        def on_end(_: object, outcome: Receipt | BaseException) -> None:
+            if not isinstance(outcome, Receipt):
+                hold_state(self.connection).admission.forget(hold.id)
+            elif taking.result.cancelled():
+                self._release(hold)
+
+        record = Take(hold.id)
+        taking = Settlement(self.connection, record, self.payee, time, hold.expires_at_ns, on_end)
+        taking.send()
+        try:
+            await taking.result
+        except asyncio.CancelledError:
+            if not taking.result.cancelled() and taking.result.exception() is None:
+                self._release(hold)  # it was taken just before the cancellation
+            raise
+        except HoldRefused as error:
+            raise HoldNotAccepted("expiry" if isinstance(error, HoldExpired) else "used") from error
+
+    def _release(self, hold: Hold) -> None:
+        self.connection.background_tasks.start(hold.end(is_complete=False), "Releasing a hold")
 
     def _refusal(self, reason: str, record: ReserveRecord) -> HoldNotAccepted:
         """Returns an error that says what the hold lacks. `reason` is terms, amount or expiry."""
@@ -259,21 +222,6 @@ class AcceptRequest:
         cure = "extend it, or place another" if can_extend else "place another"
         return HoldNotAccepted(reason, f"It needs {needed}: {cure}.")
 
-    async def _lock_among_workers(self, hold: HoldId, keep_s: int) -> None:
-        """Takes the lock that the workers share, if any. Refuses a hold that is locked already."""
-        if self.shared_lock is None:
-            return
-        is_first = self.shared_lock(hold, keep_s)
-        # An async callback may itself return an awaitable, which would count as true.
-        while inspect.isawaitable(is_first):
-            is_first = await is_first
-        # None is how Redis says that the key exists. Any other object, such as a database cursor,
-        # could be true although the hold is locked already.
-        if is_first not in (True, False, None):
-            raise TypeError(f"claim must return True or False, not {is_first!r}")
-        if not is_first:
-            raise HoldNotAccepted("used")
-
 
 def _needed_terms(offered: CardTerms | None, found: CardTerms | None) -> str:
     """Returns advice for a hold whose terms (`found`) are not those that the payee has offered."""
@@ -283,7 +231,8 @@ def _needed_terms(offered: CardTerms | None, found: CardTerms | None) -> str:
     needed = f"It needs the {kind} {offered.priced_by.hex()}"
     if found is None:
         return f"{needed}."
-    names = (x.name for x in fields(offered) if getattr(offered, x.name) != getattr(found, x.name))
+    compared = (each for each in fields(offered) if each.compare)
+    names = (x.name for x in compared if getattr(offered, x.name) != getattr(found, x.name))
     return f"{needed}, and differs in: {', '.join(names)}."
 
 
@@ -294,20 +243,3 @@ def _parse_id(hold: object) -> HoldId:
         if isinstance(parsed, bytes) and len(parsed) == ID_BYTES:
             return HoldId(parsed)
     raise HoldNotAccepted("not_found")
-
-
-def _forget_old_locks(now_ns: int) -> None:
-    """Checks the two locks at the front, and deletes those that have ended.
-
-    Each `holds.accept` adds at most one lock, so checking two keeps up at a constant cost. A lock
-    that has not ended moves to the back, so that it does not hide ended ones behind it.
-    """
-    # StopIteration means that there are no locks. RuntimeError and KeyError mean that another
-    # thread has just changed them, and the next call continues the cleanup.
-    with suppress(StopIteration, RuntimeError, KeyError):
-        for _ in range(2):
-            key, lock = next(iter(_LOCKS.items()))
-            if lock.until_ns < now_ns:
-                del _LOCKS[key]
-            else:
-                _LOCKS.move_to_end(key)

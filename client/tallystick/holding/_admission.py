@@ -204,6 +204,11 @@ class HoldAdmission:
     def has_admitted(self, hold: HoldId) -> bool:
         return hold in self._holds
 
+    def forget(self, hold: HoldId) -> None:
+        """Stops counting a hold for which this client will sign nothing more."""
+        if admitted := self._holds.pop(hold, None):
+            admitted.payee.open_count -= 1
+
     def on_extended(self, hold: HoldId, expires_at_ns: int) -> None:
         if admitted := self._holds.get(hold):
             admitted.expires_at_ns = max(admitted.expires_at_ns, expires_at_ns)
@@ -269,7 +274,7 @@ class HoldAdmission:
         self._forget_at_s = now_s + _FORGET_EVERY_S
         now_ns = self._now_ns()
         for hold in [hold for hold, each in self._holds.items() if each.expires_at_ns < now_ns]:
-            self._holds.pop(hold).payee.open_count -= 1
+            self.forget(hold)
         self._payees = {
             principal: payee
             for principal, payee in self._payees.items()

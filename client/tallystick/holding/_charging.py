@@ -16,6 +16,7 @@ from tallystick.errors import HoldExpired, HoldRefused, OutcomeUnknown, Tallysti
 from tallystick.holding._captures import CaptureQueue, PeriodicCapture
 from tallystick.holding._meter import Report, UsageMeter
 from tallystick.holding._prices_fast_path import ModelPrices
+from tallystick.holding._records_fast_path import PricedCapture
 from tallystick.holding._refunds import ExcessRefund
 from tallystick.holding._renewal import charging
 from tallystick.holding._settlement import PayeeRecord, Settlement, closes_hold, describe
@@ -224,7 +225,7 @@ class Charger:
         if isinstance(outcome, BaseException):
             self.captures.on_failed(record, outcome)
             return
-        if not isinstance(record, Release):
+        if isinstance(record, Capture | PricedCapture):
             # Under overrun CAP, the ledger charges less than an amount above the hold's maximum.
             total = self.meter.billed(record.amount, self.hold.maximum)
             self.captures.on_captured(record, total, outcome)

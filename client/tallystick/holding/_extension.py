@@ -67,7 +67,7 @@ class Extender:
         sizing: The strategy that increases the hold.
         ceiling: The largest amount that the hold may reach.
         error: Why a report's last extension has failed, if the call could go on without it.
-        serve_until_ns: When the call must have ended, however often the hold is renewed.
+        serve_until_ns: When the hold has ended, if a read has shown that.
     """
 
     is_by_payer = False

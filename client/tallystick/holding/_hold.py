@@ -19,6 +19,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Final, Protocol, TypeAlias
 
+from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.base.refusal_details import format_amount
@@ -39,6 +40,7 @@ from tallystick.holding._prices_fast_path import ModelPrices, PriceCache
 from tallystick.holding._records_fast_path import ReserveRecord
 from tallystick.holding._renewal import HoldRenewer, charging
 from tallystick.holding._settlement import (
+    refuse_excess,
     require_served_usage,
     require_source,
 )
@@ -282,15 +284,15 @@ class Hold:
 
         Raises:
             HoldExhausted: The cost exceeds the hold, which could not grow. Earlier usage will be
-                captured. Stop serving. Not raised with overrun CAP, where the payee absorbs the
-                excess. Or the hold cannot be renewed: the error then also has the class of the
-                ledger's refusal, and this usage is charged unless it is a stream's next chunk:
-                a higher report from the same source, within five seconds of the previous one, that
-                is an estimate or adds at most twice as much as that one added.
+                captured. Stop serving. Not raised if the terms state `overrun=CAP`: the payee then
+                absorbs the excess. Or the hold cannot be renewed: the error then also has the class
+                of the ledger's refusal, and this usage is charged unless it is a stream's next
+                chunk: a higher report from the same source, within five seconds of the previous
+                one, that is an estimate or adds at most twice as much as that one added.
             Unpriced: The card has no price for part of the usage.
             InvalidArgument: The hold is closed or has no rate card, or its terms do not allow the
                 tier or region (PRICE_NOT_AGREED). This usage will not be charged.
-            HoldExpired: The hold has expired, so nothing more can be captured.
+            HoldExpired: The hold has expired. Stop serving: only a late capture is left.
         """
         terms = self._record.terms
         if terms is None or (terms.card == NO_ID and self._record.quote is None):
@@ -439,10 +441,6 @@ class Hold:
             )
             self.maximum += additional
             self.expires_at_ns = expires_at_ns
-        warning = hold_state(self._connection).subsidy_warning
-        if additional and self._receipt and warning.should_check(self.payer_account):
-            check = warning.check(self._connection, self.id, self._receipt, self._payer)
-            self._connection.background_tasks.start(check, "Looking for a hold's grants")
         return receipt
 
     async def capture(
@@ -470,6 +468,8 @@ class Hold:
         require_source(source)
         amount, usage = require_amount(amount), require_served_usage(usage)
         record = build(Capture, self.id, amount, source, final, usage=usage)
+        if amount > self.maximum and (terms := self._record.terms) and terms.refuses_excess:
+            await self._require_covered(amount, payee)
         try:
             return await self._send_in_order(record, payee)
         except HoldRefused as error:
@@ -480,6 +480,13 @@ class Hold:
         report = Report(source, 0, cost=amount, encoded=usage.encode() if usage else b"")
         self._meter.store(report, self.maximum)
         return await self.end() or last_receipt
+
+    async def _require_covered(self, amount: int, payee: Signer) -> None:
+        """Refuses an amount above the hold, unless an increase that is unknown here covers it."""
+        await self._captures.wait(self._captures.join())
+        reader = CardReader(self._connection)
+        ((row, terms),) = await reader.holds_with_terms([self.id], payee, None)
+        refuse_excess(amount, row, terms)
 
     async def release(self, *, signer: Signer | None = None) -> Receipt:
         """Closes the hold and returns the uncaptured funds to the payer.
@@ -507,8 +514,9 @@ class Hold:
             The value of `capture_receipt`.
 
         Raises:
-            HoldExpired: The hold expired before all observed usage was captured.
+            HoldExpired: The hold can no longer be charged, and some observed usage is unpaid.
             TallystickError: The capture or the refund failed. The error names a refund's amount.
+                After an outage, the client repeats the capture for as long as the hold allows.
         """
         if is_complete and not self._is_cut and self._meter.observed:
             self._extender.record_cost(self, self._meter.observed)
@@ -530,9 +538,13 @@ class Hold:
         return await self._charger(payee).send_in_order(record)
 
     def _on_close_failed(self, error: Exception) -> None:
-        if self._renewer is not None:
-            is_unpaid = self.observed > self.captured or self._meter.unpriced is not None
-            self._renewer.on_close_failed(self, error, is_unpaid=is_unpaid)
+        is_unpaid = self.observed > self.captured or self._meter.unpriced is not None
+        terms, genesis = self._record.terms, self._connection.genesis
+        grace_s = 0.0
+        if terms is not None and terms.allows_late_capture:
+            grace_s = genesis.hold_retention_ns / NS_PER_S if genesis else limits.HOLD_GRACE_S
+        self._renewer = hold_state(self._connection).renewer
+        self._renewer.on_close_failed(self, error, grace_s, is_unpaid=is_unpaid)
 
     def _on_closed(self) -> None:
         self._captures.is_open = False

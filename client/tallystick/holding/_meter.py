@@ -146,10 +146,10 @@ class UsageMeter:
             self.store(earlier, maximum)
 
     def billed(self, cost: int, maximum: int) -> int:
-        """Returns what the ledger charges for a cost."""
-        if cost > maximum and self.terms is not None and self.terms.overrun is Overrun.CAP:
-            return maximum
-        return cost
+        """Returns a cost, lowered to the hold's maximum if the program has asked for that."""
+        if cost <= maximum or self.terms is None or self.terms.refuses_excess:
+            return cost
+        return maximum if self.terms.overrun is Overrun.CAP else cost
 
     def settled_part(self, prices: ModelPrices, terms: CardTerms, maximum: int) -> Report | None:
         """Returns the part of the latest report that the final usage is unlikely to undercut.

@@ -13,6 +13,9 @@ While a hold is renewed, its final usage can still be captured, so a capture lea
 that a cache hit or the server's count may still make cheaper (`UsageMeter.settled_part`). A hold
 that is not renewed might never be closed, for example after a dropped stream, so all of its usage
 is captured before it expires.
+
+If an outage defeats the capture or release that closes a hold, it is repeated for as long as the
+ledger would accept it: for a priced hold, throughout the grace period after its expiry.
 """
 
 import asyncio
@@ -22,11 +25,18 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from tallystick import limits
-from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
+from tallystick.errors import (
+    ConnectionFailed,
+    FundsRefused,
+    OutcomeUnknown,
+    TallystickError,
+    TooLate,
+)
 from tallystick.holding._extension import ExtendedHold, Extender
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.deadline_timer import DeadlineTimer
 from tallystick_ledger.ids import HoldId
+from tallystick_proto.backoff import Backoff
 
 # The fraction of a hold's lifetime that remains when a renewal is due, and when a last capture is.
 _HALF: Final = 0.5
@@ -34,11 +44,15 @@ _LAST_PART: Final = 0.25
 # The fraction that remains when a payee looks for its payer's renewal.
 _AFTER_HALF: Final = 0.48
 _MIN_PAUSE_S: Final = 0.5
+_LONGEST_PAUSE_S: Final = 30.0
 # The timer looks at all holds, so it fires at most this often.
 _SWEEP_INTERVAL_S: Final = 0.05
+# A capture states a total, so a repeat is safe. Under a mandate, a late one is refused until the
+# payer has the funds.
+_PASSING: Final = (ConnectionFailed, OutcomeUnknown, TooLate, FundsRefused)
 _CAPTURED_LATER: Final = (
-    "The usage may still be charged: unless it has closed, this client repeats the capture before "
-    "the hold expires. Do not charge it with another hold."
+    "The usage may still be charged: while this client stays open, it repeats the capture for as "
+    "long as the hold allows. Do not charge it with another hold."
 )
 
 
@@ -59,12 +73,14 @@ class _Schedule:
     """Whether a hold is extended and by whom, and when it was last used, in event loop time.
 
     `capture_at_s` is set while the next step only rereads the expiry. The capture follows then.
+    `close_again` is set once closing has failed, and each step then repeats that.
     """
 
     is_renewed: bool
     used_at_s: float
     is_by_payer: bool = False
     capture_at_s: float | None = None
+    close_again: Backoff | None = None
 
     def due_when_left_s(self, hold: RenewableHold) -> float:
         return hold.life_s * (_HALF if self.is_renewed and not self.is_by_payer else _LAST_PART)
@@ -81,6 +97,7 @@ class HoldRenewer:
         self._holds: dict[RenewableHold, _Schedule] = {}
         self._due_at_s: dict[RenewableHold, float] = {}
         self._timer = DeadlineTimer(self._sweep)
+        self._is_closing = False
 
     def renew(self, hold: RenewableHold) -> None:
         """Starts renewing a hold."""
@@ -101,25 +118,30 @@ class HoldRenewer:
         if hold not in self._due_at_s:
             self._set_timer(hold, schedule)
 
-    def on_close_failed(self, hold: RenewableHold, error: Exception, *, is_unpaid: bool) -> None:
-        """Ends a hold's renewals, and schedules another capture of unpaid usage if it may succeed.
+    def on_close_failed(
+        self, hold: RenewableHold, error: Exception, grace_s: float, *, is_unpaid: bool
+    ) -> None:
+        """Ends a hold's renewals, and schedules another attempt to close it, if that may succeed.
 
-        In that case, it adds a warning against charging the usage again to the error's advice.
+        The hold can be closed until `grace_s` after its expiry, and blocks its payer's limits that
+        long. So even a release is repeated then. If usage is unpaid, this method adds a warning
+        against charging it again to the error's advice.
         """
-        self.stop_renewing(hold)
-        if is_unpaid and isinstance(error, TallystickError) and error.retryable:
-            self.capture_again(hold)
-            if _CAPTURED_LATER not in error.advice:  # one envelope's captures share their error
-                error.advice = f"{error.advice} {_CAPTURED_LATER}"
-
-    def stop_renewing(self, hold: RenewableHold) -> None:
         if schedule := self._holds.get(hold):
             schedule.is_renewed = False
-
-    def capture_again(self, hold: RenewableHold) -> None:
-        """Ensures another attempt after a failed capture, unless the client is closing."""
-        if hold in self._holds:
-            self.record_use(hold)
+        may_succeed = isinstance(error, _PASSING) or getattr(error, "retryable", False)
+        left_s = hold.left_s() + grace_s
+        if self._is_closing or not (may_succeed and (is_unpaid or grace_s)):
+            return
+        if left_s <= 0:
+            self.forget(hold)
+            return
+        schedule = self._holds.setdefault(hold, _Schedule(False, self._now_s()))
+        schedule.close_again = schedule.close_again or Backoff(_MIN_PAUSE_S, _LONGEST_PAUSE_S)
+        self._wake_in(hold, min(schedule.close_again.next_delay_s(), left_s / 2))
+        # One envelope's captures share their error.
+        if is_unpaid and isinstance(error, TallystickError) and _CAPTURED_LATER not in error.advice:
+            error.advice = f"{error.advice} {_CAPTURED_LATER}"
 
     def forget(self, hold: RenewableHold) -> None:
         self._holds.pop(hold, None)
@@ -129,6 +151,7 @@ class HoldRenewer:
         """Starts to capture and close all holds."""
         holds, self._holds, self._due_at_s = self._holds, {}, {}
         self._timer.cancel()
+        self._is_closing = True
         for hold in holds:
             self._background_tasks.start(hold.end(is_complete=False), charging(hold.id))
 
@@ -161,6 +184,10 @@ class HoldRenewer:
         """
         for hold in [hold for hold, due_at_s in self._due_at_s.items() if due_at_s <= now_s]:
             schedule = self._holds[hold]
+            if schedule.close_again is not None:
+                del self._due_at_s[hold]
+                self._background_tasks.start(hold.end(is_complete=False), charging(hold.id))
+                continue
             if now_s - schedule.used_at_s >= limits.HOLD_IDLE_S:
                 schedule.is_renewed = False
             capture_at_s, schedule.capture_at_s = schedule.capture_at_s, None

@@ -1,4 +1,4 @@
-"""A capture or release on its way to the ledger, in its own envelope or in a shared one.
+"""A capture, release or TAKE on its way to the ledger, in its own envelope or in a shared one.
 
 Callbacks drive it, so it ends whether or not its caller still waits, and `client.close()` waits for
 it. Only an outcome other than a plain success takes a task, which checks or resends it.
@@ -10,8 +10,10 @@ from typing import Any, Final, TypeAlias
 
 from tallystick import limits
 from tallystick.base.connection import Connection
+from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import Draft
-from tallystick.errors import InvalidArgument
+from tallystick.errors import HoldExpired, HoldRefused, InvalidArgument, OutcomeUnknown
+from tallystick.errors.refusals import unsent_receipt
 from tallystick.holding._records_fast_path import PricedCapture
 from tallystick.holding._state import hold_state
 from tallystick.keys.keyfile import Signer
@@ -19,10 +21,15 @@ from tallystick.results import Receipt
 from tallystick.transport.background_tasks import log_failure
 from tallystick.transport.retry import TimeLeft
 from tallystick.transport.shared_envelopes import PendingRecord
-from tallystick_ledger.records import Capture, CaptureSource, Release, ServedUsage
+from tallystick_ledger.codes import Code
+from tallystick_ledger.records import Capture, CaptureSource, Overrun, Release, ServedUsage, Take
+from tallystick_ledger.state_rows import HoldRow, HoldStatus, TermsRow
+from tallystick_proto.backoff import Backoff
 
-PayeeRecord: TypeAlias = Capture | PricedCapture | Release
+PayeeRecord: TypeAlias = Capture | PricedCapture | Release | Take
 _SOURCES: Final = frozenset(CaptureSource)
+_FIRST_PAUSE_S: Final = 0.05
+_LONGEST_PAUSE_S: Final = 2.0
 
 
 class Settlement(PendingRecord):
@@ -94,9 +101,31 @@ class Settlement(PendingRecord):
             self.complete(delivery.exception() or delivery.result())
 
     async def _check(self) -> Receipt:
-        receipt = await self._connection.complete(self)
-        self._count_record()
-        return receipt
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        while True:
+            try:
+                receipt = await self._connection.complete(self)
+            except HoldExpired as error:
+                if self.time.is_over or not await self._was_too_soon(error):
+                    raise
+                await asyncio.sleep(backoff.next_delay_s())
+                self.send()
+            else:
+                self._count_record()
+                return receipt
+
+    async def _was_too_soon(self, error: HoldExpired) -> bool:
+        """Whether a late capture or release came before the ledger had marked its hold as expired.
+
+        Each block marks only so many holds, and after an outage many expire at once.
+        """
+        if not closes_hold(self._record) or isinstance(error, OutcomeUnknown):
+            return False
+        reader, hold = CardReader(self._connection), self._record.hold
+        ((row, terms),) = await reader.holds_with_terms([hold], self._signer, self.time.left_s)
+        if row is None or terms is None or terms.overrun is Overrun.REJECT:
+            return False
+        return row.is_open or row.ended_at_ns > error.receipt.timestamp_ns
 
     def _count_record(self) -> None:
         self._state.admission.on_payee_record(self._record.hold, is_last=closes_hold(self._record))
@@ -126,13 +155,27 @@ class Settlement(PendingRecord):
 
 
 def closes_hold(record: PayeeRecord) -> bool:
-    return isinstance(record, Release) or record.final
+    return isinstance(record, Release) or (not isinstance(record, Take) and record.final)
 
 
 def describe(record: PayeeRecord) -> str:
     """Returns what the log calls this work if it fails."""
-    verb = "Releasing" if isinstance(record, Release) else "Charging"
+    verb = {Release: "Releasing", Take: "Taking"}.get(type(record), "Charging")
     return f"{verb} the hold {record.hold.hex()}"
+
+
+def refuse_excess(amount: int, row: HoldRow | None, terms: TermsRow | None) -> None:
+    """Raises `HoldRefused` if the ledger would lower an amount to the hold's maximum."""
+    if row is None or terms is None or terms.overrun is not Overrun.CAP or amount <= row.maximum:
+        return
+    if row.status in {HoldStatus.OPEN, HoldStatus.EXPIRED}:  # otherwise the ledger refuses it
+        code = Code.CAPTURE_EXCEEDS_HOLD
+        error = HoldRefused(code, 0, 0, unsent_receipt(code))
+        error.advice = (
+            "Have the hold extended, or charge only its maximum: pass cap=True to the SDK, or "
+            "--cap to the command."
+        )
+        raise error
 
 
 def require_served_usage(usage: object) -> ServedUsage | None:

@@ -7,7 +7,6 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.holding._admission import HoldAdmission
 from tallystick.holding._renewal import HoldRenewer
-from tallystick.holding._subsidy_warning import SubsidyWarning
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.quotas import Quotas, read_quotas
 from tallystick.reading.read_requests import Reader
@@ -31,7 +30,6 @@ class HoldState:
         unused_options = [name for name, is_on in options.items() if not is_on]
         self.admission = HoldAdmission(read, connection.ledger_time.now_ns, unused_options)
         self.renewer = HoldRenewer(connection.background_tasks)
-        self.subsidy_warning = SubsidyWarning()
         self.capture_batcher = EnvelopeBatcher(submitter) if batch_captures else None
         self.hold_batcher = EnvelopeBatcher(submitter) if batch_holds else None
 

@@ -10,7 +10,8 @@ def find_mismatch(
     hold: Reserve | ReserveRecord, terms: CardTerms | None, min_amount: int, min_expiry_ns: int
 ) -> Literal["terms", "amount", "expiry"] | None:
     """Returns the first respect in which the hold falls short of the offer, if there is one."""
-    if hold.terms != terms or hold.destination is not None:
+    has_terms = hold.terms is None if terms is None else terms.admits(hold.terms)
+    if not has_terms or hold.destination is not None:
         return "terms"
     if hold.maximum < min_amount:
         return "amount"

@@ -25,6 +25,7 @@ from tallystick.off_ledger.signed_offer import SignedOffer, end_of
 from tallystick_ledger import limits, pricing
 from tallystick_ledger.ids import NO_ID, CardId, LedgerId, NameId, PrincipalId, TimestampNs, UnitId
 from tallystick_ledger.records import CardTerms, Overrun, QuoteLine, ServedUsage, SignedQuote
+from tallystick_ledger.records.pricing_terms import UNSTATED
 from tallystick_ledger.signing.keys import SigningKey
 
 MAGIC: Final = b"TSQ1"
@@ -54,7 +55,7 @@ class Quote(SignedOffer[SignedQuote]):
         tiers: Iterable[NameId] = (),
         regions: Iterable[NameId] = (),
         end_user: bytes = NO_ID,
-        overrun: Overrun = Overrun.REJECT,
+        overrun: Overrun = UNSTATED,
         debt_limit: int = 0,
     ) -> CardTerms:
         """Returns the terms for a hold that is priced by this quote.

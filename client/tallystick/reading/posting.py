@@ -107,6 +107,7 @@ OF_EFFECTS: Final[Mapping[Cause, Rule]] = {
     Cause.CLAW_BACK: _POST,  # the sponsor signs, and the funds are its own
     Cause.GRANT: _POST,
     Cause.PIN: _PIN,
+    Cause.INCREASE: _PIN,
     # Netting offsets the members' debts automatically.
     Cause.NETTING: Rule(0, +1, Authority.RULE),
     Cause.NETTED: Rule(-1, +1, Authority.RULE),
@@ -297,6 +298,11 @@ def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes
     return Step(tuple(postings), fresh)
 
 
+def is_split(entry: HistoryRecord) -> bool:
+    """Whether grants fund part of a RESERVE or EXTEND, so that its effects give each share."""
+    return any(effect.cause in {Cause.PIN, Cause.INCREASE} for effect in entry.effects)
+
+
 def _executed_record(entry: HistoryRecord) -> Record | None:
     """Returns the entry's record if it took effect and is relevant to postings."""
     if not (entry.ok and entry.data):
@@ -407,6 +413,8 @@ def _record_moves(
     rule = OF_RECORDS.get(kind)
     if rule is None:
         raise UnknownMovement(f"Unsupported record kind: {kind.name}.")
+    if is_split(entry):
+        return
     if isinstance(record, Extend | TopUp):
         amount = record.additional if isinstance(record, Extend) else record.amount
         origin = bytes(entry.data[_ORIGIN])
@@ -415,8 +423,6 @@ def _record_moves(
         if amount:
             yield _PartialPosting(kind.name, rule, side, amount, other, origin)
         return
-    if any(effect.cause is Cause.PIN for effect in entry.effects):
-        return  # partly grant-funded, so the effects give each source's share
     debit, credit, amount = _debit_and_credit(record)
     terms = record.terms if isinstance(record, Reserve) else None
     for side, mine, other in ((Side.DEBIT, debit, credit), (Side.CREDIT, credit, debit)):

@@ -32,6 +32,7 @@ from tallystick.texts.name_validation import each_text
 from tallystick_ledger import pricing
 from tallystick_ledger.ids import NO_ID, NameId, PrincipalId
 from tallystick_ledger.records import CardTerms, NameKind, Overrun, ServedUsage
+from tallystick_ledger.records.pricing_terms import UNSTATED
 from tallystick_ledger.state_rows import CardRow, PriceLineRow
 
 ANY_NAME = NameId(NO_ID)
@@ -243,7 +244,7 @@ class ListedCard:
         tiers: Iterable[str] = (),
         regions: Iterable[str] = (),
         end_user: bytes = NO_ID,
-        overrun: Overrun = Overrun.REJECT,
+        overrun: Overrun = UNSTATED,
         debt_limit: int = 0,
     ) -> CardTerms:
         """Returns the terms for a hold that is priced by this card.
@@ -256,7 +257,8 @@ class ListedCard:
             regions: The names of the allowed regions. If empty, only prices that are not
                 region-specific apply.
             end_user: A salted tag that identifies the end user.
-            overrun: How to handle a charge above the hold's maximum.
+            overrun: How to handle a charge above the hold's maximum. By default, the SDK refuses
+                it, and the hold allows a late capture.
             debt_limit: With DEBT, how far a charge may exceed the maximum.
 
         Raises:
@@ -374,7 +376,7 @@ class Offer:
         self,
         *,
         end_user: bytes = NO_ID,
-        overrun: Overrun = Overrun.REJECT,
+        overrun: Overrun = UNSTATED,
         debt_limit: int = 0,
     ) -> CardTerms:
         return self.card.terms(

@@ -12,7 +12,7 @@ from tallystick import limits
 from tallystick.errors import ArchiveUnavailable, ConnectionFailed
 from tallystick.reading.change_pages import Change, Entry
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome, decode_page
-from tallystick.reading.posting import _ORIGIN, _UNIT, Origin, Side, postings_of
+from tallystick.reading.posting import _ORIGIN, _UNIT, Origin, Side, is_split, postings_of
 from tallystick.reading.read_requests import Reader
 from tallystick_ledger.ids import AccountId, ChannelId, HoldId
 from tallystick_ledger.records import Kind
@@ -42,7 +42,7 @@ class StreamPostings:
     ) -> dict[bytes, Origin]:
         if record.kind is Kind.FAIL:
             return {each.origin: _UNIT for each in record.effects if each.cause is Cause.RELEASE}
-        if not record.ok or record.kind not in (Kind.EXTEND, Kind.TOP_UP):
+        if not record.ok or record.kind not in (Kind.EXTEND, Kind.TOP_UP) or is_split(record):
             return {}
         named = bytes(record.data[_ORIGIN])
         origin = (

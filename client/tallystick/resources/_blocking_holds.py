@@ -4,53 +4,20 @@ from collections.abc import Callable
 from functools import partial
 
 from tallystick.base.blocking_calls import Blocking, as_coroutine, blocking, run
-from tallystick.base.caller_callbacks import call_in_caller, run_with_callbacks
+from tallystick.base.caller_callbacks import call_in_caller
 from tallystick.base.method_groups import as_defined
 from tallystick.holding.blocking_hold import BlockingHold, opens
 from tallystick.holding.sizing import Sizing
 from tallystick.keys.keyfile import Signer
-from tallystick.off_ledger.quotes import Quote
 from tallystick.resources.holds import Holds
-from tallystick_ledger.ids import AccountId, HoldId
-from tallystick_ledger.records import CardTerms
+from tallystick_ledger.ids import HoldId
 
 
 class BlockingHolds(Blocking[Holds]):
     """The blocking version of `client.holds`."""
 
     reserve = opens(as_defined(Holds).reserve)
-
-    def accept(
-        self,
-        hold: HoldId | str,
-        *,
-        payer_account: AccountId | str,
-        payee_account: AccountId | str,
-        terms: CardTerms | None,
-        min_amount: int,
-        duration_s: float,
-        claim: Callable[[HoldId, int], object] | None = None,
-        quote: Quote | None = None,
-        signer: Signer | None = None,
-        deadline_s: float | None = None,
-    ) -> BlockingHold:
-        """Checks a hold that a caller has placed, and takes it for one call, as the payee.
-
-        Works like `AsyncClient.holds.accept`. `claim` runs in the caller's thread or greenlet.
-        """
-        accepted = self._async_object.accept(
-            hold,
-            payer_account=payer_account,
-            payee_account=payee_account,
-            terms=terms,
-            min_amount=min_amount,
-            duration_s=duration_s,
-            claim=None if claim is None else lambda *args: call_in_caller(partial(claim, *args)),
-            quote=quote,
-            signer=signer,
-            deadline_s=deadline_s,
-        )
-        return BlockingHold(run_with_callbacks(as_coroutine(accepted)))
+    accept = opens(as_defined(Holds).accept)
 
     def serve(
         self,

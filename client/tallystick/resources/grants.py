@@ -113,8 +113,8 @@ class Grants(
     ) -> Created[GrantId]:
         """Creates a grant that pays a share of the grantee's usage.
 
-        The grant reserves its share when a hold is placed, and pays that fraction of the charge. It
-        never pays for extensions, overruns or late captures.
+        The grant pays `ratio` of each charge, up to what it has reserved of the hold. It never pays
+        for overruns.
 
         Requires an OWNER key of the pool's owner.
 

@@ -21,6 +21,7 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -33,7 +34,7 @@ from tallystick.errors import (
     InvalidArgument,
     LookupFailed,
 )
-from tallystick.holding._acceptance import AcceptRequest, SharedLock
+from tallystick.holding._acceptance import AcceptRequest
 from tallystick.holding._default_payee import DefaultPayee
 from tallystick.holding._extension import WORST_CASE
 from tallystick.holding._presented import PresentedHolds
@@ -44,6 +45,7 @@ from tallystick.holding._request import HoldRequest
 from tallystick.holding._served import ServedHold, card_terms
 from tallystick.holding._settlement import (
     Settlement,
+    refuse_excess,
     require_served_usage,
     require_source,
 )
@@ -223,7 +225,6 @@ class Holds(Resource):
         terms: CardTerms | None,
         min_amount: int,
         duration_s: float,
-        claim: SharedLock | None = None,
         quote: Quote | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -232,28 +233,29 @@ class Holds(Resource):
 
         Use the result like that of `reserve`. Only `hold` may come from the caller. Observe usage
         before you send it: that raises `HoldExhausted` if the money runs out, and in the hold's
-        last five seconds. The payer's renewals prolong a call, but not beyond its 59th minute. If
-        an outage hides whether the payer has renewed, a report waits for the ledger instead.
+        last five seconds. The payer's renewals prolong a call. If an outage hides whether the payer
+        has renewed, a report waits for the ledger instead.
+
+        The ledger lets only one call take a hold, in whichever process, which costs one record.
 
         Args:
             hold: The hold's ID, as sent by the caller.
             payer_account: The account of the caller whom you have authenticated.
             payee_account: Your account.
-            terms: The terms that you have offered, or None for a flat hold. They must be equal.
+            terms: The terms that you have offered, or None for a flat hold. They must be equal,
+                but terms that state no overrun policy also accept REJECT.
             min_amount: The call's highest possible cost, in minor units.
             duration_s: How long the call must be able to run without a renewal. The hold must last
                 five seconds longer.
-            claim: A lock that makes a hold single-use among processes, and across restarts.
-                `claim(hold_id, keep_s)` must atomically store the ID for `keep_s` seconds, and
-                return True if it was new. It may be async. By default, only this process remembers.
             quote: The quote that `terms` refers to.
             signer: The payee's signer.
-            deadline_s: Timeout in seconds for reading the hold.
+            deadline_s: Timeout in seconds for reading and taking the hold.
 
         Raises:
             HoldNotAccepted: The hold fails a check, has been used, or is under a mandate.
             PayeeOverloaded: The payee's quotas would not cover the capture. Do not serve yet.
             AccessDenied, ConnectionFailed, ProtocolError: The read failed.
+            OutcomeUnknown: The hold may have been taken. Do not serve: the caller needs another.
         """
         request = AcceptRequest(
             self,
@@ -266,7 +268,6 @@ class Holds(Resource):
             None if quote is None else quote.signed,
             require_amount(min_amount),
             duration_s,
-            claim,
             self._connection.signers.get(signer),
             deadline_s,
         )
@@ -317,7 +318,10 @@ class Holds(Resource):
             if not row.captured and not admission.has_admitted(hold):  # or its work has begun
                 quota = await admission.admit_presigned(payee, TimeLeft(deadline_s))
                 admission.on_placed(quota, hold, row.expires_at_ns)
-            served = ServedHold(self, row, card_terms(row, terms), payee, ask_payer=ask_payer)
+            agreed = card_terms(row, terms)
+            if agreed is not None and agreed.overrun is Overrun.CAP:
+                agreed = replace(agreed, refuses_excess=True)
+            served = ServedHold(self, row, agreed, payee, ask_payer=ask_payer)
             served.sized_by(sizing, max(ceiling, row.maximum))
             return served
 
@@ -405,6 +409,7 @@ class Holds(Resource):
         usage: ServedUsage | None = None,
         destination: Destination | None = None,
         delivered: int = 0,
+        cap: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -421,12 +426,14 @@ class Holds(Resource):
             usage: For a hold with `terms`, the cumulative usage, which must cost exactly `amount`.
             destination: The hold's destination, to report it paid. Needs `final` and `delivered`.
             delivered: The sequence number of the transfer on the other ledger.
+            cap: Whether to charge only the maximum of a priced hold that `amount` exceeds, if its
+                terms allow that. Without it, a capture with `usage` reads the hold first.
             signer: The payee's signer.
             deadline_s: Timeout in seconds.
 
         Raises:
             HoldNotFound: The hold is not the signer's, or was closed some time ago.
-            HoldExpired: The hold has expired, including any grace period for a debt limit.
+            HoldExpired: The hold has expired, and so has the grace period of a priced hold.
             HoldRefused: The hold is closed, the amount decreased or exceeds the maximum, the signer
                 is the payer, or the destination does not match.
             AccountRefused: The payee's account is frozen or closed.
@@ -439,7 +446,18 @@ class Holds(Resource):
         record = build(
             Capture, hold, billed, source, final, occurred_at_ns, usage, destination, delivered
         )
-        return await self._settle(record, signer, deadline_s)
+        if usage is None or cap:
+            return await self._settle(record, signer, deadline_s)
+        work = self._capture_if_covered(record, signer, TimeLeft(deadline_s))
+        return await self._connection.background_tasks.run_shielded(work, charging(hold))
+
+    async def _capture_if_covered(
+        self, record: Capture, signer: Signer | None, time: TimeLeft
+    ) -> Receipt:
+        reader = self._card_reader
+        ((row, terms),) = await reader.holds_with_terms([record.hold], signer, time.left_s)
+        refuse_excess(record.amount, row, terms)
+        return await self._settle(record, signer, time.left_s)
 
     async def capture_usage(
         self,
@@ -452,6 +470,7 @@ class Holds(Resource):
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
         quote: Quote | None = None,
+        cap: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Priced:
@@ -469,6 +488,8 @@ class Holds(Resource):
             source: The party that counted the usage.
             occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
             quote: The hold's quote, if it is priced by one.
+            cap: Whether to charge only the hold's maximum if the usage costs more. Otherwise that
+                raises `HoldRefused`, as it always does with the overrun policy REJECT.
             signer: The payee's signer.
             deadline_s: Timeout in seconds for each request.
 
@@ -481,7 +502,7 @@ class Holds(Resource):
         counted = parse_usage(usage) if isinstance(usage, str) else usage
         said = source, occurred_at_ns
         work = self._capture_usage(
-            hold, counted, (tier, region), said, quote, signer, deadline_s, final
+            hold, counted, (tier, region), said, quote, signer, deadline_s, final=final, cap=cap
         )
         return await self._connection.background_tasks.run_shielded(work, charging(hold))
 
@@ -494,7 +515,9 @@ class Holds(Resource):
         quote: Quote | None,
         signer: Signer | None,
         deadline_s: float | None,
+        *,
         final: bool,
+        cap: bool,
     ) -> Priced:
         ((row, terms),) = await self._card_reader.holds_with_terms([hold], signer, deadline_s)
         if row is None or terms is None:
@@ -513,6 +536,8 @@ class Holds(Resource):
         )
         served = card.served(terms.model, counted, *place)
         amount = card.price(terms.model, served, row.created_at_ns)
+        if not cap:
+            refuse_excess(amount, row, terms)
         source, occurred_at_ns = said
         record = build(Capture, hold, amount, source, final, occurred_at_ns, served)
         receipt = await self._settle(record, signer, deadline_s, row.expires_at_ns)
@@ -534,7 +559,8 @@ class Holds(Resource):
 
         Raises:
             HoldNotFound: The hold is not the signer's, or was closed some time ago.
-            HoldExpired: The hold has expired.
+            HoldExpired: The hold has expired, and allows no late capture. One that does is closed,
+                which frees its payer's limits.
             HoldRefused: The hold is closed, or the signer is the payer.
         """
         hold = self._ids.plain(HoldId, hold)

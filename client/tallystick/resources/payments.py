@@ -3,10 +3,9 @@
     receipt = await client.payments.transfer(mine, theirs, 1_500)
     await client.payments.refund(receipt.sequence, 500, signer=payee)
 
-`meter` pays for usage that is priced by a published rate card or a quote. Compute the amount with
-`tallystick_ledger.pricing.price`, or with `LedgerCard.price` for a card from a price catalog. The
-ledger recomputes it and rejects any other amount. If the cost is not known in advance, use a hold
-instead.
+`meter` pays for usage at the prices of a published rate card or a quote. It computes the amount
+unless you state one, and the ledger rejects any other. If the cost is not known in advance, use a
+hold instead.
 
 `refund` and `reprice` identify the original transfer, capture, METER or voucher by its sequence
 number, from a receipt or the history. They add new records and never modify old ones. A payment's
@@ -26,10 +25,13 @@ from tallystick.errors.key_lookups import KeyLookup
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
+from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.reused_references import KINDS
+from tallystick.resources._metering import Metering
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.texts.id_resolution import Party
+from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -45,7 +47,6 @@ from tallystick_ledger.records import (
     CorrectionReason,
     Exchange,
     Kind,
-    Meter,
     Refund,
     Reprice,
     ServedUsage,
@@ -291,11 +292,13 @@ class Payments(Resource):
         self,
         payer_account: AccountId | str,
         payee_account: AccountId | str,
-        amount: int,
+        amount: int | None = None,
         *,
         card: CardId | str = _ANY_CARD,
         model: NameId | str,
-        usage: ServedUsage,
+        usage: Usage | ServedUsage | str,
+        tier: str = "",
+        region: str = "",
         quote: Quote | None = None,
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
         reference: Reference = 0,
@@ -312,18 +315,22 @@ class Payments(Resource):
         Args:
             payer_account: The account to debit: the signer's, or the mandate's.
             payee_account: The card owner's account to credit.
-            amount: The cost of the usage, in minor units.
-            card: A published rate card that is in effect. Omit it with a quote. Time-based prices
-                apply as of the record's execution.
-            model: The name ID of a model on the card.
-            usage: The tier, the region and the quantity of each meter.
+            amount: The cost of the usage at the present prices, in minor units. Default: computed.
+            card: A published rate card. Default: the seller's card in effect, if the signer can
+                read the payee's account or the address book knows its owner. Omit it with a quote.
+            model: A model on the card, by name or ID.
+            usage: The usage, such as `input=1500,output=200`, or the result of `card.served`.
+            tier: The service tier, unless `usage` has it. Default: the standard tier.
+            region: The serving region, unless `usage` has it.
             quote: A quote that prices the usage instead of a card. It is attached to the record.
             source: The party that counted the usage.
             reference: Your own ID for the charge: a string, or an integer below 2**128.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
             replay: Whether the same request returns the first receipt instead of raising.
-            occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
+            occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown. Without
+                `amount`, the prices of that time apply. It may then be up to seven days ago, and
+                the call waits if it is up to a minute ahead of the ledger's clock.
             end_user: An optional salted 16-byte tag that identifies the end user.
             mandate: A mandate that lets the payee sign. Omit it if the payer signs.
             signer: The payer's signer, or the payee's under a mandate.
@@ -335,8 +342,9 @@ class Payments(Resource):
                 account.
             CardNotFound: The card does not exist or is not published.
             CardRefused: The card is not the payee's, or is not in effect.
-            NotPriced: The card has no price for a meter that was used.
-            PriceRefused: The usage does not cost `amount`.
+            InvalidArgument: No single card prices the model, or the usage costs nothing.
+            NotPriced, Unpriced: The card has no price for a meter that was used.
+            PriceRefused: The usage does not cost `amount`, or its time is too early or too old.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
@@ -348,24 +356,25 @@ class Payments(Resource):
         """
         resolved = resolve_reference(reference, idempotency_key, replay)
         card = self._ids.plain(CardId, card)
-        record = build(
-            Meter,
+        metering = Metering(
+            self._connection,
             self._ids.account(payer_account),
             self._ids.account(payee_account),
-            require_amount(amount),
-            card if quote is None else CardId(quote.id),
-            self._ids.plain(NameId, model),
-            usage,
-            source,
-            resolved.number,
-            resolved.is_key,
-            occurred_at_ns,
-            end_user,
+            None if amount is None else require_amount(amount),
+            quote or (None if card == NO_ID else card),
+            model,
+            parse_usage(usage) if isinstance(usage, str) else usage,
+            tier,
+            region,
+            resolved,
+            signer,
+            TimeLeft(deadline_s),
             self._ids.plain(MandateId, mandate),
-            quote is not None,
-            None if quote is None else quote.signed,
+            occurred_at_ns,
+            source,
+            end_user,
         )
-        return await self._pay(record, resolved, signer, deadline_s)
+        return await metering.pay()
 
     async def refund(
         self,

@@ -95,6 +95,7 @@ class HoldPayments(Scenario):
             final=True,
             occurred_at_ns=TimestampNs(stage.day.occurred_at_ns(job.day_ms)),
             usage=served_usage(job.usage, Served(job.offer.model, at_ns), stage.tariffs.names),
+            cap=True,  # the hold covers the amount, so no read needs to check that
             signer=payee.biller,
         )
         self._past.add(payee.money, job.offer.model, amount)

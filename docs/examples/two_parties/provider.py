@@ -79,23 +79,9 @@ async def payment(
             terms=terms,
             min_amount=amount,
             duration_s=MAX_DURATION_S,
-            claim=lock_hold,
         )
     async with reservation as held:
         yield held
-
-
-def lock_hold(hold: ts.HoldId, _keep_s: int) -> bool:
-    """Returns whether no worker on this machine has used the hold.
-
-    A file can be deleted after `_keep_s` seconds.
-    """
-    Path("locks").mkdir(exist_ok=True)
-    try:
-        Path("locks", hold.hex()).touch(exist_ok=False)
-    except FileExistsError:
-        return False
-    return True
 
 
 @app.get("/offer")

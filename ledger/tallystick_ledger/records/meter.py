@@ -109,6 +109,10 @@ class Meter(Record):
         """The value of the record's `flags` field when encoded."""
         return Flags(Flags.UNIQUE * self.unique | Flags.DATED * self.is_dated)
 
+    def priced_at_ns(self, recorded_at_ns: int) -> int:
+        """Returns the time whose prices apply."""
+        return self.occurred_at_ns if self.is_dated else recorded_at_ns
+
     def case(self, _signing_key: PublicKey, /) -> str:
         """Returns the name of the `SIGNERS` entry that applies, which depends on whether a mandate
         is used.

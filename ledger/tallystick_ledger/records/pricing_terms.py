@@ -7,9 +7,9 @@ the CONT payload. Source: format.md section 6.
 
 import struct
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import starmap
-from typing import Final, Self
+from typing import Final, Self, cast
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
@@ -62,6 +62,10 @@ def names_of(field: BytesLike) -> tuple[NameId, ...]:
     return tuple(NameId(name) for name in ids[:count])
 
 
+# The default of every `overrun` argument. `CardTerms` replaces it.
+UNSTATED: Final = cast("Overrun", None)
+
+
 def _name_list_field(start: int) -> Field:
     size = limits.MAX_PERMITTED * limits.ID_BYTES
     return Field(start, size, limits.ID_BYTES, pack=b"".join, unpack=names_of)
@@ -78,10 +82,13 @@ class CardTerms(Packed):
         tiers: Up to 4 permitted tiers, in ascending order. If empty, only ANY lines apply.
         regions: Up to 4 permitted regions, in ascending order. If empty, only ANY lines apply.
         end_user: A salted tag that identifies the end user; zero for none.
-        overrun: The policy for a charge above the hold's maximum.
+        overrun: The policy for a charge above the hold's maximum. The default is CAP, which allows
+            a late capture.
         debt_limit: With DEBT, how much may be charged above the maximum, at least 1; otherwise 0.
         quote: The quote that prices the hold; zero if a rate card does.
         mandate: The mandate under which the payee signs; zero if the payer signs.
+        refuses_excess: Whether the SDK refuses a cost above the maximum, which the ledger would
+            cap. It is set unless `overrun` is stated, and is neither encoded nor compared.
     """
 
     LAYOUT = Layout(
@@ -102,12 +109,16 @@ class CardTerms(Packed):
     tiers: tuple[NameId, ...] = ()
     regions: tuple[NameId, ...] = ()
     end_user: bytes = NO_ID
-    overrun: Overrun = Overrun.REJECT
+    overrun: Overrun = UNSTATED
     debt_limit: int = 0
     quote: QuoteId = QuoteId(NO_ID)  # noqa: RUF009 - a constant
     mandate: MandateId = MandateId(NO_ID)  # noqa: RUF009
+    refuses_excess: bool = field(default=False, kw_only=True, compare=False, repr=False)
 
     def __post_init__(self) -> None:
+        if self.overrun is UNSTATED:
+            object.__setattr__(self, "overrun", Overrun.CAP)
+            object.__setattr__(self, "refuses_excess", True)
         self.LAYOUT.check(self)
         is_one = NO_ID in (self.quote, self.card)
         require(is_one, Code.RESERVED_NONZERO, "a hold cannot specify both a rate card and a quote")
@@ -135,6 +146,16 @@ class CardTerms(Packed):
     def priced_by(self) -> CardId:
         """The id of the quote, if there is one, or else of the rate card."""
         return CardId(self.quote) if self.quote != NO_ID else self.card
+
+    @property
+    def allows_late_capture(self) -> bool:
+        return self.overrun is not Overrun.REJECT
+
+    def admits(self, found: "CardTerms | None") -> bool:
+        """Whether a hold's terms are these. Without a stated overrun policy, REJECT will do too."""
+        return found == self or (
+            self.refuses_excess and found == replace(self, overrun=Overrun.REJECT)
+        )
 
     @classmethod
     def decode(cls, content: bytes, *, is_quote: bool = False, is_mandated: bool = False) -> Self:

@@ -137,6 +137,11 @@ class HoldRow(Row):
     is_taken: bool = False
 
     @property
+    def has_expired(self) -> bool:
+        """Whether the hold ended by its expiry, also if a late capture or release has followed."""
+        return self.status is HoldStatus.EXPIRED or self.ended_at_ns >= self.expires_at_ns
+
+    @property
     def is_open(self) -> bool:
         """Whether the hold's status is OPEN. The hold may already be past its expiry."""
         return self.status is HoldStatus.OPEN

@@ -59,8 +59,3 @@ def test_released_money_is_not_shown_as_going_to_the_payee(run):
     hold = run("reserve", "till", "shop", "5", "USD", "--json").json["hold"]
     number = run("release", hold, "--json").json["receipt"]["sequence"]
     assert re.search(r"hold released 5.00 USD back to till", run("show", str(number)).out)
-
-
-@pytest.mark.usefixtures("market")
-def test_a_unit_under_older_rules_needs_an_upgrade_for_its_ceiling(run):
-    assert "upgrade to rules version 4" in run("unit", "new", "EUR", "--issuer", "alice").out

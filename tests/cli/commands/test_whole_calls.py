@@ -214,7 +214,6 @@ def test_late_captures_of_a_pruned_hold_belong_to_the_call(shop):
     first = shop.capture(3, final=False)
     shop.wait(700)
     assert "can still be captured" in say(f"refund {first} 1 USD --call")
-    shop.capture(5)
     shop.capture(12)
     shop.wait(7_200)
     assert shop.bob.holds.get([shop.hold]) == [None]

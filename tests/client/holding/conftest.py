@@ -6,7 +6,6 @@ import pytest
 from tests.client.resources.sellers import CardSeller, small_card
 
 import tallystick as ts
-from tallystick.holding import _acceptance
 from tallystick.holding._state import hold_state
 
 
@@ -24,7 +23,6 @@ async def provider(market):
     ) as client:
         await client.holds.check_capacity()
         yield client
-    _acceptance._LOCKS.clear()  # every fake ledger has the same IDs
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """`holds.accept` serves only a hold that will pay for the call, and only once."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from unittest.mock import Mock
 
@@ -10,7 +11,7 @@ from tests.client.memory_network import in_memory
 from tests.client.resources.sellers import CardSeller
 
 import tallystick as ts
-from tallystick.holding import _acceptance
+from tallystick.holding._state import hold_state
 from tallystick.transport.nodes import GET_HOLDS
 from tallystick_ledger.pricing import Window, minute_of_week
 from tallystick_proto.v1.ledger_pb2 import GetHoldsRequest
@@ -38,7 +39,6 @@ async def test_a_matching_hold_pays_for_one_call(market, place, accept, refusal)
         assert await refusal(hold, client=other) == "used"
         await held.observe_usage("output=5")
     assert market.cluster.ledger.state.holds[hold].captured == 40
-    assert not _acceptance._LOCKS
     assert await refusal(hold) == "used"
 
 
@@ -50,7 +50,11 @@ async def test_one_of_ten_concurrent_calls_is_served(place, accept):
 
 @pytest.mark.usefixtures("network")
 async def test_other_terms_are_refused(card, place, refusal):
-    for change in ({"overrun": ts.Overrun.CAP}, {"tiers": ["batch"]}, {"regions": ["eu"]}):
+    for change in (
+        {"overrun": ts.Overrun.DEBT, "debt_limit": 1},
+        {"tiers": ["batch"]},
+        {"regions": ["eu"]},
+    ):
         assert await refusal(await place(terms=card.terms("m-small", **change))) == "terms"
     assert await refusal(await place(terms=None)) == "terms"
     destination = ts.Destination.of(b"l" * 32, b"a" * 16, 1)
@@ -96,20 +100,50 @@ async def test_a_hold_that_pays_for_another_call_is_refused(market, provider, ca
     assert await refusal(own, client=market.client, signer=market.payee) == "used"
 
 
-async def test_workers_lock_a_hold_after_all_other_checks(place, accept, refusal):
-    claims = {}
-
-    async def claim(hold, keep_s):
-        is_new = hold not in claims
-        claims[hold] = keep_s
-        return is_new
-
+async def test_one_of_several_workers_takes_a_hold(market, place, accept):
+    """All have read the hold before the first takes it, so only the ledger can decide."""
     hold = await place()
-    assert await refusal(hold, claim=claim, min_amount=101) == "amount"
-    await accept(hold, claim=claim)
-    _acceptance._LOCKS.clear()  # as in another process
-    assert await refusal(hold, claim=claim) == "used"
-    assert claims == {hold: 3_600}
+    async with AsyncExitStack() as stack:
+        workers = [await stack.enter_async_context(market.new_client(market.payee)) for _ in "abc"]
+        calls = (accept(hold, client=each) for each in workers)
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        (served,) = [each for each in results if isinstance(each, ts.Hold)]
+        refused = [(x.reason, x.__cause__.code) for x in results if x is not served]
+        assert refused == [("used", "HOLD_TAKEN")] * 2
+        await served.observe_usage("output=5")
+    assert market.cluster.ledger.state.holds[hold].captured == 40
+
+
+async def test_default_terms_accept_a_hold_that_allows_no_late_capture(
+    card, place, accept, refusal
+):
+    strict, capped = (card.terms("m-small", overrun=x) for x in (ts.Overrun.REJECT, ts.Overrun.CAP))
+    assert await refusal(await place(terms=strict), terms=capped) == "terms"
+    assert await refusal(await place(), terms=strict) == "terms"
+    async with accept(await place(terms=strict)) as held:
+        await held.observe_usage("output=5")
+    assert held.captured == 40
+
+
+@pytest.mark.parametrize("mishap", ["cancelled", "slow"])
+async def test_a_hold_that_is_taken_in_vain_is_released(market, provider, place, accept, mishap):
+    hold, admission = await place(), hold_state(provider._connection).admission
+    call = asyncio.ensure_future(accept(hold))
+
+    def just_before_the_take(*arguments, on_placed=admission.on_placed):
+        on_placed(*arguments)
+        if mishap == "cancelled":
+            call.cancel()
+        else:
+            market.cluster.clock.advance_s(26)
+
+    admission.on_placed = just_before_the_take
+    with pytest.raises(asyncio.CancelledError if mishap == "cancelled" else ts.HoldNotAccepted):
+        await call
+    for _ in range(2):  # the TAKE, and then the release
+        await provider._connection.background_tasks.close(5)
+    row = market.cluster.ledger.state.holds[hold]
+    assert (row.is_taken, row.status) == (True, ts.HoldStatus.RELEASED)
 
 
 async def test_a_slow_call_is_cut_while_it_can_still_be_paid(market, place, accept):
@@ -133,17 +167,6 @@ async def test_a_quote_prices_an_accepted_hold(market, provider, card, place, ac
     assert held.captured == 7
     with pytest.raises(ts.InvalidArgument, match="quote"):
         accept(held.id, terms=quote.terms(model))
-
-
-async def test_a_lock_must_be_clear_and_leave_enough_time(market, place, accept, refusal):
-    def slow(*_):
-        market.cluster.clock.advance_s(26)
-        return True
-
-    hold = await place()
-    with pytest.raises(TypeError, match="True or False"):
-        await accept(hold, claim=lambda *_: "INSERT 0 0")
-    assert await refusal(hold, claim=slow) == "expiry"
 
 
 async def test_a_hold_from_a_cheaper_time_is_refused(market, place, accept, refusal):
@@ -199,47 +222,14 @@ async def test_a_refusal_names_what_is_needed(card, place, accept):
         assert needed in caught.value.message
 
 
-@pytest.mark.parametrize(("life_s", "keep_s"), [(60, 3_600), (7_000, 7_060)])
-async def test_a_call_stops_and_captures_before_its_lock_ends(
-    market, place, accept, refusal, wait, life_s, keep_s
-):
-    hold, claim = await place(expires_in_s=life_s), Mock(return_value=True)
-    held = await accept(hold, claim=claim)
-    claim.assert_called_once_with(hold, keep_s)
-    await market.client.holds.extend(hold, expires_in_s=86_400)
-    market.cluster.clock.advance_s(keep_s - 100)
-    await held.observe_usage("input=5", source=ts.CaptureSource.ESTIMATED)
-    await wait(40)
-    with pytest.raises(ts.HoldExhausted):
-        await held.observe_usage("input=5,output=1")
-    assert held.captured == 10
-    market.cluster.clock.advance_s(100)
-    assert await refusal(hold, client=market.client, signer=market.payee) == "used"
-
-
-async def test_a_call_whose_lock_lapsed_leaves_the_hold_to_the_next(market, place, accept):
+async def test_a_call_lasts_as_long_as_its_payer_renews(market, place, accept, refusal):
     hold = await place()
-    stalled = await accept(hold)
-    await market.client.holds.extend(hold, expires_in_s=86_400)
-    market.cluster.clock.advance_s(3_601)
-    async with accept(hold, client=market.client, signer=market.payee) as second:
-        with pytest.raises(ts.HoldExhausted):
-            await stalled.observe_usage("output=1")
-        with pytest.raises(ts.HoldExhausted):
-            await stalled.release()
-        await stalled.end()
-        assert _acceptance._LOCKS
-        await second.observe_usage("output=5")
-    assert second.captured == 40
-
-
-async def test_a_long_lock_keeps_no_ended_locks(market, place, accept):
-    for life_s in (86_400, 60, 60):
-        await accept(await place(expires_in_s=life_s))
-    market.cluster.clock.advance_s(3_601)
-    for _ in range(2):
-        await accept(await place())
-    assert len(_acceptance._LOCKS) == 3
+    async with accept(hold) as held:
+        await market.client.holds.extend(hold, expires_in_s=86_400)
+        market.cluster.clock.advance_s(7_200)
+        assert await refusal(hold, client=market.client, signer=market.payee) == "used"
+        await held.observe_usage("output=5")
+    assert held.captured == 40
 
 
 async def test_a_stream_is_cut_after_another_process_closed_its_hold(provider, place, accept, wait):
@@ -258,12 +248,10 @@ async def test_a_hold_must_be_open_and_last_five_seconds_longer(
     short, exact, released = [await place(expires_in_s=each) for each in (34.9, 35, 60)]
     await provider.holds.release(released)
     assert await refusal(released) == "used"
-    assert await refusal(short, claim=lambda *_: pytest.fail("it was claimed")) == "expiry"
-    assert await refusal(exact, claim=lambda *_: None) == "used"
+    assert await refusal(short) == "expiry"
     held = await accept(exact)
     with pytest.raises(ts.LookupFailed):
         _ = held.receipt
-    _acceptance._LOCKS.clear()  # the client itself remembers the hold too
     assert await refusal(exact) == "used"
     market.cluster.clock.advance_s(36)
     await place()  # the ledger now expires the hold

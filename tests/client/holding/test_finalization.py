@@ -131,17 +131,12 @@ def test_callbacks_run_in_their_callers_thread(blocking):
     market, client = blocking
     accounts = {"payer_account": market.payer_account, "payee_account": market.payee_account}
     hold = client.holds.reserve(*accounts.values(), 9).id
-    offer = accounts | {"terms": None, "min_amount": 9, "duration_s": 9, "signer": market.payee}
 
     def ask_payer(hold, amount):
         database.execute("SELECT 1")  # which no other thread may do
         client.holds.extend(hold, amount)
 
     with closing(sqlite3.connect(":memory:")) as database:
-        with pytest.raises(SystemExit):
-            client.holds.accept(hold, claim=lambda *_: sys.exit(), **offer)
-        with pytest.raises(sqlite3.OperationalError, match="no such table"):
-            client.holds.accept(hold, claim=lambda *_: database.execute("DROP TABLE x"), **offer)
         options = {"sizing": ts.RollingP95(ts.PastCaptures()), "signer": market.payee}
         with client.holds.serve(hold, 80, ask_payer=ask_payer, **options) as served:
             served.observe(30)
@@ -153,9 +148,9 @@ def test_the_blocking_client_accepts_a_hold(blocking):
     accounts = {"payer_account": market.payer_account, "payee_account": market.payee_account}
     hold = client.holds.reserve(*accounts.values(), 9).id
     offer = accounts | {"terms": None, "min_amount": 9, "duration_s": 9, "signer": market.payee}
-    with pytest.raises(ts.HoldNotAccepted, match="used"):
-        client.holds.accept(hold, claim=lambda *_: False, **offer)
-    with client.holds.accept(hold, claim=lambda *_: True, **offer) as held:
+    with client.holds.accept(hold, **offer) as held:
+        with pytest.raises(ts.HoldNotAccepted, match="used"):
+            client.holds.accept(hold, **offer)
         held.observe(7)
     assert_captured_and_closed(market, 7)
 

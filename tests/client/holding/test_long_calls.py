@@ -291,25 +291,6 @@ async def test_an_accepted_hold_that_nobody_renews_captures_its_prompt(place, ac
         assert hold.captured == 28
 
 
-@pytest.mark.parametrize(
-    ("has_grant", "additional", "read_count", "warning_count"),
-    [(True, 5, 1, 1), (True, 0, 0, 0), (False, 5, 1, 0)],
-)
-async def test_a_subsidized_hold_that_grows_warns_once(
-    market, provider, reserve, wait, caplog, has_grant, additional, read_count, warning_count
-):
-    if has_grant:
-        pool = (await provider.accounts.open(market.unit)).id
-        await market.client.units.issue(market.unit, pool, 5_000)
-        await provider.grants.make(pool, market.payer, 5_000, ends_in_s=86_400)
-    confirmer = provider._connection.confirmer
-    with patch.object(confirmer, "find", wraps=confirmer.find) as find:
-        for hold in reversed(await asyncio.gather(reserve(), reserve(), reserve())):
-            await hold.extend(additional)
-            await wait(1)
-    assert (find.call_count, caplog.text.count("WorstCase")) == (read_count, warning_count)
-
-
 async def test_a_refused_increase_keeps_a_usage_that_the_hold_covers(market, reserve, money):
     mandate = await market.client.mandates.give(
         market.payer_account, market.payee, 1_000, expires_in_s=600

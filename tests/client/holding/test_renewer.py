@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass, field
+from functools import partial
 
 import pytest
 from tests.client.memory_network import in_memory
@@ -48,6 +49,10 @@ class FakeHold:
         self.captures[now_s()] = "all"
 
 
+def fail_to_close(renewer, hold):
+    renewer.on_close_failed(hold, rejection("ACCOUNT_FROZEN"), 0, is_unpaid=True)
+
+
 @pytest.fixture
 async def renewer():
     return HoldRenewer(BackgroundTasks())
@@ -60,8 +65,8 @@ async def renewer():
         ("renew", {"failures": [outage()]}, {30: "part", 45: "part"}, 105),
         ("renew", {"failures": [unknown()] * 2}, {30: "part", 45: "all", 52.5: "part"}, 112.5),
         ("renew", {"failures": [rejection("MANDATE_ENDED")]}, {30: "all", 45: "all"}, 60),
-        ("renew stop_renewing", {}, {45: "all"}, 60),
-        ("renew forget capture_again", {}, {}, 60),
+        ("renew fail_to_close", {}, {45: "all"}, 60),
+        ("renew forget", {}, {}, 60),
         ("record_use", {}, {45: "all"}, 60),
         ("record_use", {"is_by_payer": True}, {45: "part"}, 105),
         (  # too little time for a separate reread before the first capture
@@ -82,7 +87,7 @@ async def test_the_schedule_of_renewals(renewer, calls, options, captures, expir
     hold, other = FakeHold(**options), FakeHold(expires_at_s=80)
     renewer.renew(other)
     for name in calls.split():
-        getattr(renewer, name)(hold)
+        getattr(renewer, name, partial(fail_to_close, renewer))(hold)
     await asyncio.sleep(70)
     assert (hold.captures, hold.expires_at_s) == (captures, expires_at_s)
     assert other.captures == {50: "part"}
@@ -91,7 +96,7 @@ async def test_the_schedule_of_renewals(renewer, calls, options, captures, expir
 async def test_no_reread_delays_the_last_capture_after_a_stall(renewer, network):
     hold = FakeHold(is_by_payer=True)
     renewer.record_use(hold)
-    renewer.stop_renewing(hold)
+    fail_to_close(renewer, hold)
     await asyncio.sleep(40)
     network.now_s = 59.75
     await asyncio.sleep(1)

@@ -9,7 +9,7 @@ from tallystick.holding._meter import Report, UsageMeter
 from tallystick.prices.errors import PriceError
 
 REPORTED, COUNTED = CaptureSource.PROVIDER_REPORTED, CaptureSource.GATEWAY_COUNTED
-CAPPED = SimpleNamespace(overrun=Overrun.CAP, debt_limit=0)
+CAPPED = SimpleNamespace(overrun=Overrun.CAP, debt_limit=0, refuses_excess=False)
 
 
 def report(usage, source=REPORTED, cost=0):

@@ -229,7 +229,7 @@ async def test_usage_is_billed_at_the_holds_rate_card(market: Market) -> None:
     with pytest.raises(PriceError):
         await client.holds.capture_usage(hold.id, "input=1000,page=1", signer=market.payee)
     last = await client.holds.capture_usage(
-        hold.id, "input=1000,output=500", tier="batch", final=True, signer=market.payee
+        hold.id, "input=1000,output=500", tier="batch", final=True, cap=True, signer=market.payee
     )
     assert last.amount == 3_000
     assert await client.accounts.balance(market.payee_account, signer=market.payee) == 3_000

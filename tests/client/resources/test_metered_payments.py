@@ -154,7 +154,7 @@ async def test_meter_rejects_wrong_amount_and_unknown_card(market: Market) -> No
     with pytest.raises(errors.NotPriced):
         await market.client.payments.meter(*accounts, 15, card=card, model=model, usage=unknown)
     with pytest.raises(errors.CardNotFound):
-        await market.client.payments.meter(*accounts, 15, card=NO_CARD, model=model, usage=usage)
+        await market.client.payments.meter(*accounts, 15, card=b"c" * 16, model=model, usage=usage)
     with pytest.raises(errors.AccountNotFound):
         await market.client.payments.meter(
             *accounts, 15, card=card, model=model, usage=usage, signer=market.payee

@@ -7,7 +7,6 @@ from tests.client.fake_node import OPERATOR
 from tallystick import Signer, errors
 from tallystick.reading.netting_state import NettingState, position_of
 from tallystick_ledger.ids import AccountId, UnitId, operator_principal
-from tallystick_ledger.rules import Rules
 from tallystick_ledger.state_rows import MemberStatus, WindowStatus
 
 
@@ -104,15 +103,10 @@ async def test_deferred_unit_cannot_be_issued(market: Market) -> None:
         await client.payments.transfer(ring.mine, outsider, 5)
 
 
-async def test_joining_needs_issuer_admission_except_under_rules_version_1(market: Market) -> None:
+async def test_joining_needs_issuer_admission(market: Market) -> None:
     client, ring = market.client, await _ring(market)
     with pytest.raises(errors.NettingRefused) as caught:
         await client.netting.join(ring.mine, market.payer_account, 501)
     assert caught.value.code == "NOT_ADMITTED"
     with pytest.raises(errors.AccountRefused):
         await client.netting.admit(ring.unit, market.payer_account, 1)
-    market.cluster.ledger.state.rules = Rules.of(1)
-    with pytest.raises(errors.NettingRefused) as caught:
-        await client.netting.admit(ring.unit, ring.mine, 1)
-    assert caught.value.code == "UNIT_DEFERRED"
-    await client.netting.join(ring.mine, market.payer_account, 501)

@@ -60,7 +60,9 @@ class Hub:
         amount = sum(prices[name] * count for name, count in counts.items())
         lines = tuple(sorted((self.meters[name], count) for name, count in counts.items()))
         usage = ServedUsage(lines=lines)
-        return self.provider.holds.capture(hold, amount, final=True, usage=usage, source=source)
+        return self.provider.holds.capture(
+            hold, amount, final=True, usage=usage, source=source, cap=True
+        )
 
     def serve(self, hold, prompt=100, output=10, suffix="", cached=None, **more):
         usage = {"prompt_tokens": prompt, "completion_tokens": output}

@@ -2,7 +2,6 @@
 the interrupted call costs no more than the completed one would.
 """
 
-import json
 import re
 import shlex
 from contextlib import closing
@@ -15,7 +14,6 @@ from tests.apps.gateway.monitoring.cures import words_of
 from tests.cluster.interrupted_shop import USD, InterruptedShop, completed_cost
 
 from tallystick import LimitOf, Overrun, read_key_file
-from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
@@ -157,33 +155,13 @@ def test_the_next_call_is_served(request, monkeypatch, happens, seconds, kind, c
         assert shop.uncharged()[0]["time"] > shop.now_ns() / 1e9 - 600
 
 
-@pytest.mark.parametrize("cure", ["wait", "raise the budget"])
-def test_a_budget_that_an_expired_hold_fills_is_explained_until_its_cure(sqlite_shop, cure):
+def test_a_hold_that_has_expired_in_an_outage_blocks_no_budget(sqlite_shop):
     shop, customer = sqlite_shop, sqlite_shop.add_customer(TIGHT_BUDGET)
-
-    def notices():
-        status = json.loads(shop.run("gateway status --json"))["problems"]
-        return [each for each in status if f" {customer.name}, until" in each]
-
     with shop.running_call(customer) as lines:
         gateway_killed(shop, lines, LONG)
     shop.wait_until_charged()
-    refused = shop.chat(customer)
-    cause = re.match("Holds that expired .* until (.*?) UTC", refused.json()["error"]["message"])
-    assert (refused.status_code, refused.headers["Retry-After"]) == (429, "59")
-    eventually(notices)
-    assert cause[1] in notices()[0]
-    left_s = (parse_instant(cause[1]) - shop.now_ns()) // 10**9
-    shop.pass_seconds(left_s - 60)
-    assert shop.chat(customer).status_code == 429
-    if cure == "wait":
-        shop.pass_seconds(62)
-    else:
-        shop.run(f"gateway customer budget {customer.name} --monthly '0.4 USD'")
-    eventually(lambda: shop.chat(customer).status_code == 200)
+    assert shop.chat(customer).status_code == 200
     assert shop.paid_by(customer) - completed_cost() in PART
-    shop.pass_seconds(62)
-    eventually(lambda: not notices())
 
 
 def test_the_claims_that_the_list_leaves_out_can_be_listed(sqlite_shop):

@@ -1,8 +1,8 @@
 """Reads what a capture after its hold's expiry has charged. Source: semantics.md, "CAPTURE".
 
-Expiry returns a hold's funds to the payer and to its grants. A late capture then takes the whole
-cost from the payer's balance, and what is missing there becomes a claim. Everything is read from
-the payee's history, which outlasts the hold's row.
+Expiry returns a hold's funds to the payer and to its grants. A late capture then takes its cost
+from the grants that can still pay, and from the payer's balance. What is missing there becomes a
+claim. Everything is read from the payee's history, which outlasts the hold's row.
 """
 
 from collections.abc import AsyncGenerator, Callable, Iterable
@@ -19,7 +19,6 @@ from tallystick import (
     HistoryFilter,
     HistoryRecord,
     HoldId,
-    HoldStatus,
     Kind,
     Outcome,
     Receipt,
@@ -34,6 +33,7 @@ from tallystick_ledger.ids import NS_PER_S
 _RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
 _CAPTURES: Final = HistoryFilter((Kind.CAPTURE,), Outcome.EXECUTED)
 _CLAIM_PAYMENTS: Final = HistoryFilter((Kind.PAY_CLAIM,), Outcome.EXECUTED)
+_CHARGES: Final = frozenset({Cause.CAPTURE, Cause.CLAIM})
 # Most searches start at the record that they want, and each late capture needs several.
 _FIRST_PAGE_RECORDS: Final = 4
 _PAGE_RECORDS: Final = 100
@@ -50,8 +50,8 @@ class LateCapture:
         time_ns: The capture's timestamp.
         cost: What it has charged in all.
         owed: The part that has become a claim.
-        share: The part that grants would have paid, and that the gateway returns. It is 0 for a
-            joined provider, whose money the gateway must not give away.
+        share: The part that grants would have paid, and that the gateway returns. It is 0 if a
+            grant has paid, and for a joined provider, whose money the gateway must not give away.
     """
 
     hold: HoldId
@@ -84,7 +84,7 @@ async def find_late_capture(
     """
     (row,) = await client.holds.get([hold], signer=payee.signer)
     # A hold without a row has been pruned, so only the history can tell whether it expired.
-    if row is not None and row.status is not HoldStatus.EXPIRED:
+    if row is not None and not row.has_expired:
         return None
     # A joined provider knows the hub's key too. Only a receipt shows that the amount is the hub's.
     if receipt is None and not payee.is_own:
@@ -108,13 +108,15 @@ async def find_late_capture(
     capture = await _first(captures, _has_charged)
     if capture is None or capture.signer != payee.signer.public_key:
         return None
-    effects = [each for each in capture.effects if each.origin == hold]
-    owed = sum(each.amount for each in effects if each.cause is Cause.CLAIM)
-    # `beyond` is what came from the payer's balance. Both sums are 0 for a capture before expiry.
-    cost = owed + sum(each.beyond for each in effects)
+    # The hold's expiry, with its grants' effects, can come with the same record.
+    charges = [x for x in capture.effects if x.origin == hold and x.cause in _CHARGES]
+    owed = sum(each.amount for each in charges if each.cause is Cause.CLAIM)
+    # `beyond` is what came from unreserved funds. Both sums are 0 for a capture before expiry.
+    cost = owed + sum(each.beyond for each in charges)
     # A PIN effect is the part of the hold that a grant reserved, unless its grant ID is all zeros.
     pins = [x.amount for x in creation.effects if x.cause is Cause.PIN and any(x.grant)]
-    share = grants_share(cost, pins, reserve.maximum) if payee.is_own else 0
+    is_owed = payee.is_own and not any(any(each.grant) for each in charges)
+    share = grants_share(cost, pins, reserve.maximum) if is_owed else 0
     if not (owed or share):
         return None
     accounts = reserve.payer_account, payee.account
@@ -130,7 +132,7 @@ async def find_reserve(
 
 
 def grants_share(cost: int, reserved: Iterable[int], whole: int) -> int:
-    """Returns what grants pay of a timely capture. Source: semantics.md, "What grants pay".
+    """Returns the part of a cost that is in proportion to what grants had reserved of its hold.
 
     `reserved` has each grant's part of the hold's first amount, `whole`.
     """
@@ -212,4 +214,4 @@ async def _first(
 
 def _has_charged(capture: HistoryRecord) -> bool:
     """A repeated capture has no effects, but its record can come with those of an expiry."""
-    return any(each.cause in {Cause.CAPTURE, Cause.CLAIM} for each in capture.effects)
+    return any(each.cause in _CHARGES for each in capture.effects)

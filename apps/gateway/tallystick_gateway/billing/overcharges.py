@@ -11,7 +11,6 @@ from tallystick import (
     HistoryRecord,
     HoldId,
     HoldRow,
-    HoldStatus,
     Kind,
     Outcome,
     TallystickError,
@@ -73,9 +72,8 @@ async def _read_captured(
 
 async def _payments(client: AsyncClient, row: HoldRow, payee: Payee) -> list[Payment]:
     """Returns the captures of a hold that a limited search finds, most refundable first."""
-    # An expired hold still accepts a late capture, so its search has no end (0), like an open one.
-    can_capture = row.status in {HoldStatus.OPEN, HoldStatus.EXPIRED}
-    until_ns = 0 if can_capture else row.ended_at_ns + 1
+    # A late capture comes after `ended_at_ns`, so an expired hold's search has no end (0).
+    until_ns = 0 if row.is_open or row.has_expired else row.ended_at_ns + 1
     wanted = HistoryFilter(
         (Kind.CAPTURE,), Outcome.EXECUTED, None, row.payer_account, row.created_at_ns, until_ns
     )

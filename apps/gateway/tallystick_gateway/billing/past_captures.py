@@ -13,7 +13,6 @@ from tallystick import (
     HistoryRecord,
     HoldId,
     HoldRow,
-    HoldStatus,
     Kind,
     Outcome,
     Signer,
@@ -36,7 +35,7 @@ _EARLIER_NS: Final = int((limits.RESERVE_VALID_S + 2 * limits.CLOCK_MARGIN_S) * 
 
 async def read_late_amount(client: AsyncClient, row: HoldRow, signer: Signer) -> int:
     """Returns what was captured after a hold's expiry, which the hold's own row does not count."""
-    if row.status is not HoldStatus.EXPIRED:
+    if not row.has_expired:
         return 0
     (terms,) = await client.holds.get_terms([row.hold], signer=signer)
     return terms.beyond if terms else 0

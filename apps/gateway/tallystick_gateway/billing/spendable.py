@@ -1,7 +1,7 @@
 """One reading of the ledger: how much a payer's next hold can reserve, and what bounds that."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple, Self
@@ -11,12 +11,10 @@ from tallystick import (
     AsyncClient,
     GrantState,
     LimitExceeded,
-    LimitRow,
     LimitWindow,
     TallystickError,
 )
 from tallystick_gateway import limits
-from tallystick_gateway.billing.expired_holds import ExpiredHold, StillCounted
 from tallystick_gateway.billing.grants import Funds, Grant, read_grants, usable_grants
 from tallystick_gateway.billing.payer import UNLIMITED, Payee, Payer, read_limits, read_mandate
 
@@ -41,7 +39,6 @@ class Ceiling(NamedTuple):
         name: The subject of a sentence that tells the customer its amount.
         is_of_key: Whether it bounds only this API key, instead of all keys of the account.
         cure: What raises it.
-        expired: What expired holds still take of it.
     """
 
     now: int
@@ -49,10 +46,6 @@ class Ceiling(NamedTuple):
     name: str
     is_of_key: bool = False
     cure: Cure = Cure.FUNDS
-    expired: StillCounted = StillCounted()
-
-    def fits_after_expiries(self, amount: int) -> bool:
-        return amount <= self.after_holds + self.expired.amount
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +131,6 @@ async def read_allowance(
     payee: Payee,
     held: int,
     held_by_key: int,
-    expired: Sequence[ExpiredHold] = (),
 ) -> SpendableAmount | None:
     """Returns the most that a payer can reserve, or None if the gateway cannot read that now.
 
@@ -148,11 +140,10 @@ async def read_allowance(
         payee: The provider to be paid.
         held: What the payer's account has on hold for running calls.
         held_by_key: The part of `held` that the payer's SPEND key has signed.
-        expired: The account's expired holds, if the bounds should say what those take.
     """
     try:
         if payer.signer is None:
-            return await _read_under_mandate(client, payer, payee, held, expired)
+            return await _read_under_mandate(client, payer, payee, held)
         deadline_s = limits.PROBE_DEADLINE_S
         account, grants = await asyncio.gather(
             client.accounts.get(payer.account, signer=payer.signer, deadline_s=deadline_s),
@@ -170,24 +161,14 @@ async def read_allowance(
         # A release of the running calls' holds frees the limit again, but at most its full amount:
         # a hold from before the limit's present period would give nothing back to it.
         later = min(limit.amount, rest + (held_by_key if is_of_key else held))
-        counted = _still_counted(limit, whose, expired, payer, client.now_ns())
         name = _name_of_limit(whose, limit.window)
-        bounds.append(Ceiling(rest, later, name, is_of_key, Cure.LIMIT, counted))
+        bounds.append(Ceiling(rest, later, name, is_of_key, Cure.LIMIT))
     usable = usable_grants(grants, account, [payee.signer.principal])
     return SpendableAmount(tuple(bounds), payer.budget_level, account, usable)
 
 
-def _still_counted(
-    limit: LimitRow, whose: str, expired: Sequence[ExpiredHold], payer: Payer, now_ns: int
-) -> StillCounted:
-    if limit.window is LimitWindow.HELD:  # a limit for one payee, which the expiry itself frees
-        return StillCounted()
-    counted = (each for each in expired if whose != "key" or each.key == payer.spend_key)
-    return StillCounted.of(counted, limit.used_at(now_ns), limit.since_ns, limit.ends_at_ns)
-
-
 async def _read_under_mandate(
-    client: AsyncClient, payer: Payer, payee: Payee, held: int, expired: Sequence[ExpiredHold]
+    client: AsyncClient, payer: Payer, payee: Payee, held: int
 ) -> SpendableAmount | None:
     """Returns the bounds that the payer's mandate to this provider sets, or None without one.
 
@@ -197,10 +178,8 @@ async def _read_under_mandate(
     if mandate is None:
         return None
     rest = mandate.cap - mandate.used
-    own = (each for each in expired if each.mandate == mandate.mandate)
-    counted = StillCounted.of(own, mandate.used, mandate.created_at_ns, 0)
     cure, most = Cure.MANDATE, mandate.cap_each
-    in_all = Ceiling(rest, rest + held, "The rest of the mandate", cure=cure, expired=counted)
+    in_all = Ceiling(rest, rest + held, "The rest of the mandate", cure=cure)
     per_call = Ceiling(most, most, "The mandate's cap per call", cure=cure)
     return SpendableAmount((in_all, per_call), payer.budget_level)
 

@@ -261,11 +261,8 @@ class HoldSizer:
         if payer.signer is None and isinstance(error, FundsRefused):
             return None  # a mandate does not reveal the balance
         if error not in self._at_refusal:
-            # A balance has its funds back at a hold's expiry, so only other refusals need these.
-            is_balance = isinstance(error, FundsRefused)
-            expired = () if is_balance else await self._holds.expired.of(payer.account)
             held = self._holds.held_for(payer)
-            read = await read_allowance(self._client, payer, call.payee, *held, expired)
+            read = await read_allowance(self._client, payer, call.payee, *held)
             self._at_refusal[error] = read
         return self._at_refusal[error]
 

@@ -1,16 +1,14 @@
 """Tells a caller why no hold fits its funds, and what would."""
 
 from tallystick import CapExceeded, FundsRefused, LimitExceeded, TallystickError
-from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
-from tallystick_gateway.billing.spendable import Ceiling, Cure, SpendableAmount
+from tallystick_gateway.billing.spendable import Cure, SpendableAmount
 from tallystick_gateway.calls.caps import UnfundedCall
 from tallystick_gateway.problems import refusals
-from tallystick_gateway.problems.errors import ApiError, FundsBusy, retry_after_header
-from tallystick_ledger.ids import NS_PER_S
+from tallystick_gateway.problems.errors import ApiError, FundsBusy
 
 
 def raise_unless_shortage(error: TallystickError, call: UnfundedCall) -> None:
@@ -47,15 +45,6 @@ def shortage_error(
         short = read.short_of(call.smallest_amount)
         to_raise = {each.cure for each in short or read.short_of(call.amount)}
         cures = [each for each in Cure if each in to_raise] or cures
-        if blocked := [each for each in short if each.expired.amount]:
-            # The ledger's own cause, running calls or the end of the period, may be misleading.
-            # But if holds are its cause, those that the expiries leave are other workers' calls.
-            causes = blocked if refusals.is_busy(error) else short
-            is_whole_cause = all(x.fits_after_expiries(call.smallest_amount) for x in causes)
-            until_ns = max(each.expired.until_ns for each in blocked)
-            sentences[: int(is_whole_cause)] = [_blame_expired(blocked, until_ns, call, amounts)]
-            if is_whole_cause and refusal.status == 429:
-                refusal.headers = retry_after_header((until_ns - call.pricing.now_ns()) / NS_PER_S)
     if call.request.api.generates:
         cure = " and ".join(each.value for each in cures).capitalize()
         sentences.append(_advice(call.request, None if read is None else fitting_cap, cure))
@@ -70,18 +59,6 @@ def _cure_of(error: TallystickError) -> Cure:
         return Cure.LIMIT
     is_mandate = isinstance(cause, TallystickError) and cause.code == MANDATE_EXCEEDED
     return Cure.MANDATE if is_mandate else Cure.FUNDS
-
-
-def _blame_expired(
-    blocked: list[Ceiling], until_ns: int, call: UnfundedCall, amounts: AmountFormat
-) -> str:
-    """Returns the sentences about the expired holds that these bounds still count."""
-    amount = max(each.expired.amount for each in blocked)
-    what = "mandate" if call.payer.signer is None else "spending limit"
-    return (
-        f"Holds that expired during an outage still count {amounts.format(amount)} against your "
-        f"{what}, until {format_instant(until_ns)} UTC. That amount is not charged."
-    )
 
 
 def _advice(request: Request, fitting_cap: int | None, cure: str) -> str:

@@ -1,7 +1,8 @@
 """Ends the claims of the gateway's late captures, and returns what grants would have paid.
 
-After a long outage, a capture comes after its hold has expired. No grant pays it, and a claim that
-it leaves stops all of the customer's calls to that provider. So for each late capture:
+After a long outage, a capture comes after its hold has expired. Its grants may no longer pay, and a
+claim that it leaves stops all of the customer's calls to that provider. If no grant has paid, the
+seller bears their share. So for each late capture:
 
 1. The claim is waived if the grants' share covers it, since it can only be waived whole.
 2. Otherwise a managed customer pays it, once it has the funds. If these suffice only for the
@@ -45,7 +46,6 @@ from tallystick.statements._calls import spread_refund
 from tallystick_gateway import limits
 from tallystick_gateway.billing.late_captures import LateCapture, read_payments
 from tallystick_gateway.billing.payer import Payee, Payer, read_claims
-from tallystick_gateway.customers.expired_holds import ExpiredHolds
 from tallystick_gateway.store import customers, late_captures, members
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_ledger.ids import NS_PER_S
@@ -100,7 +100,6 @@ class Claims:
     Attributes:
         unsettled: The late captures that still have an open claim, or a share to refund.
         refusals: This worker's latest refusal of each of their steps.
-        expired: The expired holds, with or without a late capture, that budgets still count.
     """
 
     def __init__(
@@ -111,7 +110,6 @@ class Claims:
     ) -> None:
         self.unsettled: dict[HoldId, LateCapture] = {}
         self.refusals: dict[tuple[HoldId, Step], Refusal] = {}
-        self.expired = ExpiredHolds(database, client.now_ns)
         self._client = client
         self._database = database
         self._find_payee = find_payee

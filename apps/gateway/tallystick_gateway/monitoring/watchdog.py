@@ -31,7 +31,6 @@ from tallystick_gateway.billing.payer import Payee, ProviderState
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
-from tallystick_gateway.monitoring.budget_check import BudgetCheck
 from tallystick_gateway.monitoring.call_checks import CallChecks
 from tallystick_gateway.monitoring.card_check import card_problems
 from tallystick_gateway.monitoring.claim_check import ClaimCheck
@@ -105,7 +104,6 @@ class Watchdog:
         scan: ExpiryScan,
         calls: CallChecks,
         claims: ClaimCheck,
-        budgets: BudgetCheck,
         ledger: LedgerHealth,
         metrics: Metrics,
     ) -> None:
@@ -120,7 +118,6 @@ class Watchdog:
         self._checks: dict[str, _Check] = {
             "the leader": self._check_leader,
             "claims": partial(self._collect, claims.problems),
-            "budgets": partial(self._collect, budgets.problems),
             "uncharged calls": self._check_uncharged,
             "top-ups": self._check_top_ups,
             "settings": self._check_settings,

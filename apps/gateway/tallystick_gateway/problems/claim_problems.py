@@ -1,4 +1,4 @@
-"""The wording of the problems that claims and expired holds leave after an outage."""
+"""The wording of the problems that late captures leave after an outage."""
 
 from typing import Final
 
@@ -43,13 +43,6 @@ PROVIDER_CLAIMS_LEFT_OUT: Final = Wording(
     "They appear as the listed claims end. Each customer's page in the console has its claims. "
     "To list all of them, ask the provider to run:",
     "tallystick claim list",
-)
-EXPIRED_HOLDS_COUNT: Final = Wording(
-    "Holds that expired during an outage still count %(amount)s against a budget or mandate of "
-    "%(customer)s, until %(time)s UTC. Its calls may be refused meanwhile.",
-    "That amount is not charged, and this notice ends by itself. To serve the customer "
-    "earlier, raise its budget until then, or ask it for a larger mandate.",
-    needs_person=False,
 )
 REFUND_REFUSED: Final = Wording(
     "After an outage, %(customer)s has paid %(amount)s that its grants would have paid. The "

@@ -427,7 +427,6 @@ class ProblemKind(Enum):
     CLAIM_AWAITS_FUNDS = claim_problems.CLAIM_AWAITS_FUNDS
     CLAIMS_LEFT_OUT = claim_problems.CLAIMS_LEFT_OUT
     PROVIDER_CLAIMS_LEFT_OUT = claim_problems.PROVIDER_CLAIMS_LEFT_OUT
-    EXPIRED_HOLDS_COUNT = claim_problems.EXPIRED_HOLDS_COUNT
     REFUND_REFUSED = claim_problems.REFUND_REFUSED
     CALLS_UNCHARGED = Wording(
         "Some calls were served but could not be charged, the latest at %(time)s UTC.",

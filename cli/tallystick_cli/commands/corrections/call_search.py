@@ -54,6 +54,11 @@ class FoundCall:
     def id(self) -> bytes:
         return call_id(self.start)
 
+    @property
+    def priced_at_ns(self) -> int:
+        record, at_ns = self.start.record, self.start.timestamp_ns
+        return record.priced_at_ns(at_ns) if isinstance(record, Meter) else at_ns
+
 
 def find_call(opened: Session, cited: int, account: AccountId | None, limit: int) -> FoundCall:
     """Returns the call of a record in the history of `account`, or else of any own account.
@@ -123,8 +128,8 @@ class _Search:
     def _captures(self, start: HistoryRecord, other: AccountId) -> Iterator[HistoryRecord]:
         """Yields the captures of the hold that `start` created, oldest first.
 
-        The search ends at a RELEASE, or at a final capture before the hold's expiry. A late capture
-        leaves the hold expired, so more can follow until the ledger prunes the hold, which is
+        The search ends at a RELEASE, or at a final capture before the hold's expiry. Before rules
+        version 5, more could follow a late capture until the ledger pruned the hold, which is
         `hold_retention_ns` after its expiry. Without a genesis, that time is unknown, and the
         search goes on to the end of the history.
         """

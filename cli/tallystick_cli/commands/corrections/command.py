@@ -297,7 +297,7 @@ def _check_same_hour(report: CorrectionReport, new: _RepricedCharge) -> None:
     """Refuses to reprice a capture if prices changed with the hour since its call began.
 
     The ledger checks a REPRICE against the prices at the time of the capture, but a call is priced
-    at its start. Nothing is checked if the card has no time windows, if the record is no capture,
+    at its start. Nothing is checked if the card has no time windows, if the record is no charge,
     or if either cannot be found.
     """
     opened, cited = report.opened, SequenceNumber(report.cited)
@@ -305,10 +305,10 @@ def _check_same_hour(report: CorrectionReport, new: _RepricedCharge) -> None:
     if card is None or report.account is None or all(x.window == ALWAYS for x in card.lines):
         return
     entry = find_record(opened, report.account, cited)
-    if entry is None or entry.kind is not Kind.CAPTURE:
+    if entry is None or entry.kind not in {Kind.CAPTURE, Kind.METER}:
         return
     found = find_call(opened, cited, report.account, MAX_RECORDS)
-    right = card.price(new.model, new.usage, found.start.timestamp_ns)
+    right = card.price(new.model, new.usage, found.priced_at_ns)
     # If the card has no price at the time of the capture, that also counts as a difference.
     if right != try_read(lambda: card.price(new.model, new.usage, entry.timestamp_ns), None):
         due = max(0, found.call.cost - right)
@@ -334,7 +334,7 @@ def _check_call_price(opened: Session, found: FoundCall, new: _RepricedCharge) -
             f"Rate card {new.card.hex()} is not yours, or not in the call's unit.",
             advice="Pass another --card.",
         )
-    price = card.price(new.model, new.usage, found.start.timestamp_ns)
+    price = card.price(new.model, new.usage, found.priced_at_ns)
     if price != new.amount:
         raise InvalidArgument(
             f"This usage cost {money(price)} at the call's start, not {money(new.amount)}."

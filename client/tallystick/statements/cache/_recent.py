@@ -33,7 +33,7 @@ from tallystick_proto.v1.ledger_pb2 import GetAccountsRequest
 # The balances until the true ones are known, with room in both directions.
 _PLACEHOLDER: Final = Columns(*[MAX_AMOUNT // 2] * 4)
 # The causes whose side, model or usage depends on the RESERVE of their hold.
-_NEED_HOLD: Final = frozenset({"CAPTURE", "EXTEND", "PAY_CLAIM"})
+_NEED_HOLD: Final = frozenset({"CAPTURE", "EXTEND", "INCREASE", "PAY_CLAIM"})
 
 
 class RecentProjection(Projection):

@@ -13,7 +13,7 @@ import pytest_asyncio
 from tests.apps.gateway.conftest import HELLO
 from tests.apps.gateway.prepared_database import copy_empty_database
 from tests.client.conftest import populate
-from tests.client.fake_node import FakeCluster
+from tests.client.fake_node import FakeCluster, make_genesis
 
 from tallystick import NameKind, Price, Reserve, Scope, Signer, SigningKey, X402Payment, parse_usage
 from tallystick.resources.price_lists import NO_CARD
@@ -42,6 +42,7 @@ from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.settings import JoinedLimits
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
+from tallystick_ledger.rules import NEWEST
 
 S = 10**9
 PER_TOKEN = {"input": 2, "output": 8}
@@ -203,10 +204,12 @@ class Worker:
 
 
 @pytest_asyncio.fixture
-async def worker(tmp_path, monkeypatch, long_deadlines):  # noqa: ARG001
+async def worker(request, tmp_path, monkeypatch, long_deadlines):  # noqa: ARG001
+    """Its ledger has the newest rules, unless the test's module sets `RULES_VERSION`."""
+    genesis = make_genesis(1, rules_version=getattr(request.module, "RULES_VERSION", NEWEST))
     for name in ("FIRST_PAUSE_S", "LONGEST_PAUSE_S", "PROBE_EVERY_S"):
         monkeypatch.setattr(limits, name, 0.001)
-    async with FakeCluster(1) as cluster, AsyncExitStack() as stack:
+    async with FakeCluster(1, genesis=genesis) as cluster, AsyncExitStack() as stack:
         market = await populate(cluster)
         stack.push_async_callback(market.client.close)
         account = await market.client.accounts.open(market.unit, signer=market.payee)

@@ -1,4 +1,4 @@
-"""A refusal blames expired holds, and advises funds, only where that is true."""
+"""A refusal advises funds only where they would help."""
 
 import pytest
 from tests.apps.gateway.billing.worker import used
@@ -35,39 +35,6 @@ async def call(worker, payer, max_output=100, **fields):
             worker.plan(upstream, caller=Caller("ann", payer.principal, payer), **fields)
         )
     return raised.value
-
-
-async def expire(worker, payer, amount):
-    hold = await worker.reserve(amount, payer)
-    worker.pass_time(1_000)
-    await hold.settle(None)
-    await worker.finish_tasks()
-
-
-async def test_expired_holds_are_not_blamed_if_a_running_calls_end_suffices(worker):
-    payer = await with_budget(worker)
-    await expire(worker, payer, 600)
-    await worker.reserve(1_400, payer)
-    refusal = await call(worker, payer, 200)  # the gateway can lower its own cap of 200
-    assert refusal.message.startswith(BUSY)
-    assert (refusal.headers, "expired" in refusal.message) == ({"Retry-After": "1"}, False)
-
-
-async def test_a_small_expired_hold_does_not_hide_another_workers_call(worker):
-    payer = await with_budget(worker)
-    await expire(worker, payer, 10)
-    await worker.reserve(1_990, payer)
-    worker.holds = worker.new_holds("another worker")
-    refusal = await call(worker, payer, max_tokens=100)
-    assert "still count 0.01 TOKEN" in refusal.message
-    assert (refusal.headers, BUSY in refusal.message) == ({"Retry-After": "1"}, True)
-
-
-async def test_another_mandates_expired_holds_are_not_blamed(worker):
-    first, second = await worker.mandated(2_000), await worker.mandated(900)
-    await expire(worker, first, 600)
-    await (await worker.reserve(600, second)).settle(used("input=300"))
-    assert "expired" not in (await call(worker, second, max_tokens=100)).message
 
 
 async def owe(worker, calls):

@@ -6,11 +6,18 @@ from typing import Annotated
 
 import typer
 
+from tallystick.base.blocking_calls import run
+from tallystick.building.references import resolve_reference
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
+from tallystick.prices import Usage, parse_usage
+from tallystick.prices.meters import BY_LABEL
 from tallystick.renewals.mandates import Terms, renew_mandate, replaces
-from tallystick_cli.commands.meter.metered_usage import MeteredUsage, read_usage
+from tallystick.resources._metering import Metering
+from tallystick.results import Receipt
+from tallystick.texts.timestamps import parse_instant
+from tallystick.transport.retry import NO_DEADLINE
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.formatting import counted, moment, span
 from tallystick_cli.support.ids import parse_id
@@ -24,12 +31,12 @@ from tallystick_cli.support.options import (
     signed_report,
 )
 from tallystick_cli.support.output import Report, Table, format_age, json_amounts, json_fields
-from tallystick_cli.support.posted_records import read_back
-from tallystick_cli.support.price_options import USED_OPTION, UsageOption
+from tallystick_cli.support.posted_records import read_back, try_read
+from tallystick_cli.support.price_options import USED_OPTION, UsageOption, read_served
 from tallystick_cli.support.session import Session
 from tallystick_cli.support.several_names import report_each, split_names, warn_of_amount_list
-from tallystick_ledger.ids import NO_ID, CardId, MandateId, PrincipalId
-from tallystick_ledger.records import Mandate
+from tallystick_ledger.ids import NO_ID, CardId, MandateId, PrincipalId, TimestampNs
+from tallystick_ledger.records import Mandate, Meter, ServedUsage
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import MandateRow
 from tallystick_ledger.time_zones import DAY_NS
@@ -76,14 +83,25 @@ def meter(
             "active one."
         ),
     ] = "",
+    at: Annotated[
+        str,
+        typer.Option(
+            help="Time of use, up to seven days ago, whose prices apply. UTC unless it has an "
+            "offset. Default: now.",
+            metavar="TIME",
+        ),
+    ] = "",
 ) -> None:
     """Pay for usage at rate card or quoted prices, without a hold.
 
-    Usage is priced and dated when it is recorded, as one request. A repeat with the same
+    Usage is priced as one request, and billed when it is recorded. A repeat with the same
     --idempotency-key charges nothing while the ledger retains the key: by default for 100 days.
     `tallystick status` shows the period.
     """
-    counts = read_usage(usage, used or [], tier, region)
+    if at and amount:
+        raise InvalidArgument("--at computes the amount.", advice="Omit AMOUNT.")
+    used_ns = parse_instant(at) if at else TimestampNs(0)
+    counts = _read_usage(usage, used or [], tier, region)
     if card and quote:
         raise InvalidArgument(
             "Exactly one source of prices is required.", advice="Pass either --card or --quote."
@@ -95,31 +113,18 @@ def meter(
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         own = credit if mandate else debit
         given = opened.amount(amount, own).steps if amount else None
-        metered = MeteredUsage(
-            opened, debit, credit, MandateId(NO_ID), prices, given, model, counts, tier, region
-        )
-        charge = metered.as_given()
-        # If the price or the mandate is looked up, a repeat may build another record than the first
-        # attempt did. So the earlier record is searched for first.
-        may_differ = charge is None or mandate == AUTO
         key = options.idempotency_key
-        if may_differ and key is not None and (earlier := metered.recorded_as(key)):
-            charge, receipt = earlier
-        else:
-            mandate_id = choose_mandate(opened, mandate, debit)
-            charge = charge or replace(metered, mandate=mandate_id).priced()
-            receipt = opened.client.payments.meter(
-                debit,
-                credit,
-                charge.amount,
-                card=charge.card,
-                quote=quoted,
-                model=charge.model,
-                usage=charge.usage,
-                mandate=mandate_id,
-                reference=options.reference,
-                idempotency_key=options.idempotency_key,
-            )
+        metering = Metering(
+            opened.client._connection,  # noqa: SLF001 - the SDK's method returns only a receipt
+            *(debit, credit, given, prices, model, counts, tier, region),
+            resolve_reference(options.reference, key, replay=False),
+            None,
+            NO_DEADLINE,
+            MandateId(NO_ID),
+            used_ns,
+        )
+        charge, receipt = _pay(opened, metering, mandate)
+        notes = () if receipt.replayed else _length_notes(opened, charge)
         posted = read_back(opened.client, receipt)
         steps = posted.sum_effects(Cause.METER) or charge.amount
         by_grants = steps - (
@@ -131,7 +136,7 @@ def meter(
             did += f", of which grants paid {opened.format_for(by_grants, own)}"
     if receipt.replayed:
         did = f"Already recorded at {moment(receipt.timestamp_ns)}, and not charged again: {did}"
-    for note in charge.notes:
+    for note in notes:
         typer.echo(note, err=True)
     options.posted(
         receipt,
@@ -142,6 +147,54 @@ def meter(
         card=charge.card,
         replayed=receipt.replayed,
     )
+
+
+def _read_usage(usage: str, used: list[str], tier: str, region: str) -> Usage | ServedUsage:
+    """Parses `--usage` or `--used`. The result is a `ServedUsage` if it was given by IDs.
+
+    If `--used` starts with a meter's name, such as `input`, it is read like `--usage`.
+    """
+    if bool(usage) == bool(used):
+        raise InvalidArgument(
+            "Pass exactly one of --usage and --used.",
+            advice="For example: --usage input=1200,output=80.",
+        )
+    if usage or used[0].partition("=")[0] in BY_LABEL:
+        return parse_usage(usage or ",".join(used))
+    return read_served(used, tier, region)
+
+
+def _pay(opened: Session, metering: Metering, mandate: str) -> tuple[Meter, Receipt]:
+    """Pays, unless the charge was recorded before, perhaps under another mandate or price."""
+    may_differ = mandate == AUTO or metering.as_given() is None
+    if may_differ and (earlier := run(metering.earlier_charge())):
+        return earlier
+    chosen = replace(metering, mandate=choose_mandate(opened, mandate, metering.payer))
+    charge = chosen.as_given() or run(chosen.priced())
+    return charge, run(chosen.send(charge))
+
+
+def _length_notes(opened: Session, charge: Meter) -> tuple[str, ...]:
+    """Returns a warning if the usage reaches a price band for long requests, or else nothing.
+
+    A request's length is the sum of the card's `length_meters`. A price line applies to requests
+    that are longer than its `above`, which is 0 for the ordinary price.
+    """
+    card = (
+        None
+        if charge.by_quote
+        else try_read(lambda: opened.client.cards.read(charge.card, model=charge.model), None)
+    )
+    if card is None:
+        return ()
+    length = sum(count for meter, count in charge.usage.lines if meter in card.row.length_meters)
+    if not any(line.model == charge.model and 0 < line.above < length for line in card.lines):
+        return ()
+    note = (
+        f"Priced as one long request of {length:,} tokens. If this is a sum of shorter requests, "
+        "refund it, and record each request separately."
+    )
+    return (note,)
 
 
 @mandate_app.command("give", cls=AmountCommand)

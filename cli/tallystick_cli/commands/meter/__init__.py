@@ -1,1 +1,0 @@
-"""`tallystick meter` and `mandate`, with their helpers."""
