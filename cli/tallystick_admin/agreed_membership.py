@@ -26,8 +26,6 @@ from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 _AGREED_WITHIN_S: Final = 10.0
 # A membership change is signed within a second or two while a majority is running.
 _PROVED_WITHIN_S: Final = 30.0
-# The first rules version that supports membership changes.
-_CHANGEABLE: Final = 3
 
 
 def newest_status(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
@@ -37,37 +35,26 @@ def newest_status(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
     This trusts a single node, so it is only for local clusters.
 
     Raises:
-        ClusterError: No node is reachable, or the rules do not support membership changes.
+        ClusterError: No node is reachable.
     """
     found = all_statuses(ca_pem, endpoints)
     if not found:
         raise ClusterError("no other node is reachable")
-    _require_changeable(found[0])
     return found[0]
 
 
-def _require_changeable(status: GetStatusResponse) -> None:
-    if status.rules_version < _CHANGEABLE:
-        raise ClusterError("membership changes require rules version 3 or later")
-
-
-def agreed_membership(
-    genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str], *, to_change: bool = False
-) -> Membership:
+def agreed_membership(genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str]) -> Membership:
     """Returns the membership that two nodes agree on or, if only one node responds, that node's
     membership.
 
-    Each member includes every address that any node reported for it. `to_change` requires that the
-    rules support membership changes.
+    Each member includes every address that any node reported for it.
 
     Raises:
-        ClusterError: No node is reachable, no two agree, or changes are unsupported.
+        ClusterError: No node is reachable, or no two agree.
     """
     deadline_s = time.monotonic() + _AGREED_WITHIN_S
     while True:
         statuses = all_statuses(ca_pem, endpoints)
-        if to_change and statuses:
-            _require_changeable(statuses[0])
         said = list(_reported_memberships(genesis, statuses))
         keys = [_comparison_key(each.known.values()) for each in said]
         for membership, own in zip(said, keys, strict=True):

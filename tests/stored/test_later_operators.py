@@ -59,7 +59,7 @@ def test_old_payments_are_not_repeated_and_the_backup_continues():
 def test_the_operators_in_office_upgrade_the_rules():
     with running_node() as auditor:
         assert run("rules", "upgrade", "approvals.txt", "--profile", "b")["approved"] == 1
-        assert run("rules", "upgrade", "approvals.txt")["version"] == 4
+        assert run("rules", "upgrade", "approvals.txt")["version"] == 5
         assert auditor.accounts.balance("bob.usd") == BOBS_BALANCE
         run("backup", "backup", "-k", "auditor")
     run("audit", "backup")

@@ -26,12 +26,12 @@ from tallystick import (
     Signer,
     UnitRow,
 )
+from tallystick.renewals.old_rules import require_rules_for_applications
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits
 from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.settings import Settings
 
-_DESTINATIONS_SINCE: Final = 3  # the first rules version with destinations
 _PERCENT_DIGITS: Final = 4  # a percentage with four decimals is parts per million
 _DEFAULT_IN_FLIGHT_FACTOR: Final = 10
 _STOPS: Final = {
@@ -344,12 +344,7 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
                 "must be a member of the unit's netting system; otherwise the relayer cannot "
                 "return payments."
             )
-    if status.rules_version < _DESTINATIONS_SINCE:
-        raise ConfigurationError(
-            f"{here.name} uses rules version {status.rules_version}, which does not support "
-            "cross-ledger holds.",
-            advice="Its operators can upgrade it: tallystick rules upgrade.",
-        )
+    require_rules_for_applications(status.rules_version, here.name)
     return route
 
 

@@ -197,7 +197,7 @@ def issue_mandated_key(
 ) -> str:
     """Creates an API key that spends under a mandate, and returns its secret.
 
-    The gateway then needs no key of its customer. This needs ledger rules version 3.
+    The gateway then needs no key of its customer.
 
     Args:
         client: A client of the ledger.

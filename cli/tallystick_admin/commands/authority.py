@@ -113,7 +113,7 @@ def add(
 ) -> None:
     """Add a certificate authority for nodes and clients to trust.
 
-    Requires the operators' approval and rules version 3. Run it again for nodes that were
+    Requires the operators' approval. Run it again for nodes that were
     unreachable.
     """
     with command_errors(), options.session(sends=True) as opened:

@@ -113,9 +113,7 @@ def _places(file: JoinFile) -> dict[int, NodeAddresses]:
     return others | {file.raft_id: NodeAddresses(client, peer)}
 
 
-def load_ledger_info(
-    opened: Session, *, to_change: bool = True
-) -> tuple[Genesis, bytes, Membership]:
+def load_ledger_info(opened: Session) -> tuple[Genesis, bytes, Membership]:
     """Returns the ledger's genesis, current CA certificates and verified membership."""
     genesis, authorities = opened.client.genesis, opened.client.proofs.authorities()
     if genesis is None or authorities is None:
@@ -124,9 +122,7 @@ def load_ledger_info(
             "required.",
             advice="Add the `genesis` and `ca` settings to the profile.",
         )
-    membership = agreed_membership(
-        genesis, authorities, opened.client.endpoints, to_change=to_change
-    )
+    membership = agreed_membership(genesis, authorities, opened.client.endpoints)
     require_proof(opened.client, membership)
     return genesis, authorities, membership
 

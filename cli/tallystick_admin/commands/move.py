@@ -66,7 +66,7 @@ def move(
     """Give a node a new host name or new ports, and tell the other nodes through the ledger.
 
     Send the resulting file to an operator, replace it with the approved file that you get back, and
-    run the command again. Requires rules version 3.
+    run the command again.
     """
     local = find_local_cluster(directory)
     place = require_place(host)

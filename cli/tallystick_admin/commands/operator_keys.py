@@ -126,7 +126,7 @@ def approve_key(
             review(providers, records, _other_keys(providers, new))
             signed = propose(opened, records)
             missing, facts = signed.receipt.missing_signatures, signed.facts
-            if missing and records != [new] and providers.rules_in_force().signatures_are_revocable:
+            if missing and records != [new]:
                 facts.append(("note", _SIGN_LAST.format(providers.label(new.principal))))
     summary = "The new key is in force. Make a backup now: earlier ones do not know this key."
     if missing:

@@ -40,7 +40,7 @@ def list_providers(options: Options) -> None:
     also shows how much credit is in use.
     """
     with command_errors(), options.session() as opened:
-        _, authorities, membership = load_ledger_info(opened, to_change=False)
+        _, authorities, membership = load_ledger_info(opened)
         try:
             powers = opened.client.orders.powers()
         except AccessDenied:

@@ -121,8 +121,7 @@ def describe_issuers(providers: Providers, units: Sequence[UnitRow]) -> str:
 
 def unit_warnings(providers: Providers, units: Sequence[ListedUnit]) -> Iterator[str]:
     if unbounded := describe_issuers(providers, [x.row for x in units if x.lacks_ceiling]):
-        first = "" if providers.rules_in_force().issuers_are_bounded else "upgrade the rules and "
         yield (
             f"An issuer alone can issue any amount of a unit without a ceiling: {unbounded}. A "
-            f"quorum can {first}run `tallystick unit ceiling AMOUNT`."
+            f"quorum can run `tallystick unit ceiling AMOUNT`."
         )

@@ -100,7 +100,7 @@ def withdraw(
         str, typer.Argument(help="Proposal number from `proposal list`.", metavar="NUMBER")
     ],
 ) -> None:
-    """Take back your signature from a pending proposal. Requires rules version 4.
+    """Take back your signature from a pending proposal.
 
     A proposal without signers is deleted.
     """

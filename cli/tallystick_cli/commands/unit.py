@@ -20,10 +20,9 @@ app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tok
 
 _UNBOUNDED: Final = (
     "{0} has no ceiling, and its issuer cannot be replaced if its key is lost or stolen. Before "
-    "you use real money, {1}run `tallystick unit ceiling AMOUNT {0}` as a quorum of operators, and "
+    "you use real money, run `tallystick unit ceiling AMOUNT {0}` as a quorum of operators, and "
     "`tallystick unit allow-replacement {0}` as the issuer."
 )
-_CONTROLS_FROM: Final = 4  # the first rules version with ceilings and replaceable issuers
 _DEFERRED: Final = (
     "Only netting members can pay or be paid in {0}. For each account, the issuer runs "
     "`tallystick netting admit`, and the owner `tallystick netting join`."
@@ -62,9 +61,7 @@ def new(
         )
         opened.book.units[symbol] = UnitEntry(created.id, exponent)
         opened.book.save()
-        version = try_read(lambda: opened.client.status().rules_version, 0)
-    upgrade = f"upgrade to rules version {_CONTROLS_FROM}, " if version < _CONTROLS_FROM else ""
-    note = _DEFERRED.format(symbol) if settled_in else _UNBOUNDED.format(symbol, upgrade)
+    note = _DEFERRED.format(symbol) if settled_in else _UNBOUNDED.format(symbol)
     options.signed(
         created.receipt,
         f"Registered {symbol} with {counted(exponent, 'decimal')}.",
@@ -143,7 +140,7 @@ def ceiling(
         typer.Argument(help="Ceiling with its unit, such as 50000 USD.", metavar="AMOUNT"),
     ],
 ) -> None:
-    """Bound a unit's issued money plus its credit limits. Requires rules version 4.
+    """Bound a unit's issued money plus its credit limits.
 
     Each operator of a quorum runs the same command. Only increases are refused, so a ceiling of 0
     stops the issuer and takes nobody's money.
@@ -168,7 +165,7 @@ def ceiling(
 
 @app.command()
 def allow_replacement(options: Options, unit: _Unit) -> None:
-    """Let the operators replace you as a unit's issuer. Requires rules version 4.
+    """Let the operators replace you as a unit's issuer.
 
     This cannot be undone. The quorum can then issue the unit through a successor of its choice.
     """

@@ -52,7 +52,7 @@ from tallystick_ledger.signing.keys import SigningKey
 
 
 class Bridges(Resource):
-    """Pays accounts on other ledgers through relayers. Requires rules version 3."""
+    """Pays accounts on other ledgers through relayers."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)

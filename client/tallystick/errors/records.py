@@ -346,7 +346,7 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
         resets_in_s: Seconds until the limit resets, suitable for `Retry-After`. 0 if it never
             resets.
         resets_at_ns: When the limit resets, in Unix nanoseconds. None if it never resets.
-        by_holds: Whether a retry may succeed after open holds close. Requires rules version 3.
+        by_holds: Whether a retry may succeed after open holds close.
     """
 
     def __init__(self, refusal: Code, index: int, detail: int, receipt: Receipt) -> None:

@@ -195,7 +195,7 @@ class Grants(
 
         Args:
             grant: The grant's ID.
-            signer: The sponsor or the grantee. Under rules version 1, only the sponsor.
+            signer: The sponsor or the grantee.
             deadline_s: Timeout in seconds.
 
         Raises:

@@ -52,7 +52,6 @@ class Netting(Resource):
             UnitNotFound: The unit does not exist, or the signer is not its issuer.
             AccountNotFound: The account does not exist.
             AccountRefused: The account is closed, in a different unit, or an issuance account.
-            NettingRefused: The ledger has rules version 1, where anyone can join unadmitted.
         """
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(maximum_debit))

@@ -174,7 +174,6 @@ class Orders(Resource):
             deadline_s: Timeout in seconds.
 
         Raises:
-            InvalidRecord: The ledger's rules version is below 4.
             RecordRefused: SIGNATURE_NOT_FOUND: the proposal is not pending, or lacks the signature.
         """
         record = build(Withdraw, SequenceNumber(_parse_name(number)[0]))

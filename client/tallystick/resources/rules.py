@@ -1,7 +1,7 @@
 """Rules versions and upgrades: `client.rules`.
 
-    approval = await client.rules.approve(3, signer=operator)  # offline, by each operator
-    state = await client.rules.upgrade(3, [approval, *others])
+    approval = await client.rules.approve(5, signer=operator)  # offline, by each operator
+    state = await client.rules.upgrade(5, [approval, *others])
 
 An approval is specific to a ledger and a version, and does not expire. An upgrade waits for all
 nodes, except those that the operators declare `Lost`. See docs/operations/upgrade.md.
@@ -61,6 +61,15 @@ class RulesState:
     version: int
     nodes: tuple[NodeStatus, ...]
     silent: Mapping[str, TallystickError]
+
+    @property
+    def is_upgrade_due(self) -> bool:
+        """Whether the rules are older than this release's newest, which every node supports.
+
+        False during a rolling upgrade of the nodes, when the rules cannot be upgraded yet.
+        """
+        supported = all(each.newest_rules_version >= rules.NEWEST for each in self.nodes)
+        return self.version < rules.NEWEST and supported and not self.silent
 
     def behind(self, version: int) -> tuple[str, ...]:
         """Returns the addresses of nodes that are unreachable or whose rules version is below
@@ -166,6 +175,21 @@ class Rules(Resource):
             )
         return key
 
+    async def check_nodes(self, version: int, *, lost: Collection[int] = ()) -> None:
+        """Checks that all nodes support a rules version, as before an upgrade in several steps.
+
+        Args:
+            version: The last rules version of the upgrade.
+            lost: The Raft IDs of the permanently lost nodes.
+
+        Raises:
+            ConnectionFailed: A node is unreachable.
+            ProtocolError: A node does not support the version.
+            InvalidArgument: A node in `lost` responds.
+        """
+        for problem in _upgrade_blockers(await self(), version, self._membership(), lost):
+            raise problem
+
     async def upgrade(
         self,
         version: int,
@@ -242,8 +266,7 @@ class Rules(Resource):
     ) -> Receipt:
         """Sets how many days the ledger remembers idempotency keys.
 
-        This is an operator proposal, and requires rules version 3. Existing keys are kept for at
-        least as long as before.
+        This is an operator proposal. Existing keys are kept for at least as long as before.
 
         Args:
             days: The retention period, from 1 to 400.
@@ -257,7 +280,6 @@ class Rules(Resource):
 
         Raises:
             InvalidArgument: `days` is out of range.
-            InvalidRecord: The ledger uses an older rules version.
         """
         window_ns = days * _DAY_NS
         if not 1 <= days <= MAX_REFERENCE_WINDOW_NS // _DAY_NS:

@@ -228,7 +228,6 @@ class Units(Resource):
             The receipt, whose `missing_signatures` is the number of signatures still needed.
 
         Raises:
-            InvalidRecord: The ledger's rules version is below 4.
             NettingRefused: The unit is deferred.
             RecordRefused: CEILING_STATE: the unit has this ceiling, or it has just changed.
         """
@@ -244,7 +243,6 @@ class Units(Resource):
         The quorum, even one of 1, can then issue the unit through a successor of its choice.
 
         Raises:
-            InvalidRecord: The ledger's rules version is below 4.
             UnitNotFound: The unit does not exist, or the signer is not its issuer.
         """
         return await self._agree(SuccessionOperation.ALLOW, unit, signer, deadline_s)

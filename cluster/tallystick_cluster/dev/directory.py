@@ -11,7 +11,7 @@ The directory is an ordinary cluster, so it can be restarted and managed with `t
 import json
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -34,6 +34,7 @@ from tallystick.texts.address_book import load_book
 from tallystick.texts.text_files import locked, read_json, write_text
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_cli.commands.marketplace import apply_plan
+from tallystick_cli.commands.rules.upgrading import upgrade_to_newest
 from tallystick_cli.support.options import session
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
@@ -129,6 +130,11 @@ class DevMarket:
             with session(self.directory, sends=True) as opened:
                 apply_plan(opened, Plan({}, {}, names, (), {}), plan)
 
+    def upgrade_rules(self) -> None:
+        """Gives the ledger of an earlier release the newest rules, unless it needs a quorum."""
+        with session(self.directory, sends=True, yes=True) as opened, suppress(InvalidArgument):
+            upgrade_to_newest(opened)
+
     def set_up_parties(self, *, with_funds: bool = True) -> None:
         """Registers the unit, the seller and the customer, unless an earlier start has."""
         plan = _PLAN if with_funds else replace(_PLAN, budgets={})
@@ -160,6 +166,7 @@ def running_ledger(directory: Path, *, with_funds: bool = True) -> Iterator[DevM
         layout = _layout(place)
         try:
             manage.start_all(layout)
+            place.upgrade_rules()
             place.set_up_parties(with_funds=with_funds)
             yield place
         finally:

@@ -58,50 +58,54 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[FakeClus
         yield made
 
 
-@pytest.mark.thorough
-def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> None:
-    assert "all nodes support version 2" in run("rules", "show").out
+@pytest.mark.parametrize("cluster", [pytest.param(1, marks=pytest.mark.thorough), 3], indirect=True)
+def test_operators_approve_the_newest_rules_at_once(run: Run, cluster: FakeCluster) -> None:
+    before = cluster.ledger.state.rules.version
+    assert "all nodes support version 5" in run("rules", "show").out
     alone = run("rules", "upgrade")
     assert (alone.exit_code, "Pass a file" in alone.err) == (2, True)
     first = run("rules", "upgrade", FILE)
-    assert f"1 of 2 operators has approved version 2 of the rules. Send {FILE}" in first.out
+    assert f"1 of 2 operators has approved version 5 of the rules. Send {FILE}" in first.out
     assert run("rules", "upgrade", FILE).out == first.out
-    cluster.nodes[2].newest_rules = 1
-    assert "these nodes do not support version 2 yet: 3." in run("rules", "show").out
+    cluster.nodes[2].newest_rules = 4
+    assert "these nodes do not support version 5 yet: 3." in run("rules", "show").out
     early = run("rules", "upgrade", FILE, "-k", "second")
     assert (early.exit_code, "Node 3" in early.err) == (1, True)
-    assert cluster.ledger.state.rules.version == 1
-    cluster.nodes[2].newest_rules = 2
+    assert cluster.ledger.state.rules.version == before
+    cluster.nodes[2].newest_rules = 5
     done = run("rules", "upgrade", FILE, "-k", "third")
-    assert done.out == (
-        "The ledger uses rules version 2, on all 3 nodes. Run the command again, with a "
-        "new file, for version 3.\n"
-    )
-    assert cluster.ledger.state.rules.version == 2
-    assert "the next one is 3" in run("rules", "upgrade", FILE).err
+    assert done.out == "The ledger uses rules version 5, on all 3 nodes.\n"
+    assert cluster.ledger.state.rules.version == 5
+    assert "newest that this release supports" in run("rules", "upgrade", FILE).out
+    with Client.from_profile() as client, pytest.raises(InvalidArgument):
+        client.rules.approve(6)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+def test_an_interrupted_upgrade_goes_on_with_the_same_file(run: Run, cluster: FakeCluster) -> None:
+    run("rules", "upgrade", FILE)
+    with Client.from_profile() as client:
+        keys = (SigningKey(OPERATORS[name] * 32) for name in ("operator", "second"))
+        client.rules.upgrade(4, [client.rules.approve(4, signer=key) for key in keys])
+    assert run("rules", "upgrade", FILE, "-k", "second").exit_code == 0
+    assert cluster.ledger.state.rules.version == 5
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_ledger_upgrades_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
-    assert "all nodes support version 3" in run("rules", "show").out
-    first = run("rules", "upgrade", FILE)
-    assert f"`tallystick rules upgrade {FILE}`" in first.out
-    cluster.nodes[1].newest_rules = 2  # as reported by a node that only knows a draft
-    early = run("rules", "upgrade", FILE, "-k", "second")
-    assert (early.exit_code, "not support rules version 3" in early.err) == (1, True)
-    cluster.nodes[1].newest_rules = 4
-    done = run("rules", "upgrade", FILE, "-k", "second")
-    assert done.out.startswith("The ledger uses rules version 3, on all 3 nodes.")
-    run("rules", "upgrade", "next.txt")
-    done = run("rules", "upgrade", "next.txt", "-k", "third")
-    assert done.out == "The ledger uses rules version 4, on all 3 nodes.\n"
-    assert "newest that this release supports" in run("rules", "upgrade", FILE).out
-    with (
-        Client.from_profile() as client,
-        pytest.raises(InvalidArgument, match="support rules version 5"),
-    ):
-        client.rules.approve(5)
+def test_a_revoked_genesis_key_and_a_later_operator_share_the_file(
+    run: Run, cluster: FakeCluster
+) -> None:
+    run("principal", "new", "dora", "--type", "operator")
+    run("key", "revoke", "third")
+    for order in run("proposal", "list", "--json").json["orders"]:
+        run("proposal", "sign", str(order["number"]), "-k", "second")
+    for name in ("third", "second"):
+        assert run("rules", "upgrade", FILE, "-k", name).exit_code == 0
+    assert cluster.ledger.state.rules.version == 2
+    assert run("rules", "upgrade", FILE, "-k", "dora").exit_code == 0
+    assert cluster.ledger.state.rules.version == 5
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
@@ -205,14 +209,14 @@ def test_declaring_a_node_lost_requires_the_upgrade_quorum(
     assert "1 of 2 operators has" in other.out
     assert run("rules", "upgrade", FILE, "--lost", "2", "--lost", "3").exit_code == 2
     done = run("rules", "upgrade", FILE, "--lost", "3")
-    assert done.out.startswith("The ledger uses rules version 2, on all 2 nodes. Run")
+    assert done.out.startswith("The ledger uses rules version 5, on all 2 nodes.")
 
 
 @pytest.mark.parametrize(
     ("old", "new", "told"),
     [
         ("ledger ", "leger ", "is not a valid approval"),
-        ("rules 2", "rules 3", "approves version 3 of the rules; the next one is 2"),
+        ("rules 2", "rules 6", "approves rules version 6, which this release does not support"),
         ("signature ", "signature 00", "is not a valid approval"),
         ("ledger {ledger}", "ledger " + "ab" * 32, "is for another ledger"),
         ("operator {key}", "operator " + "ab" * 32, "is not signed by an operator in the genesis"),
@@ -474,7 +478,7 @@ def test_operators_in_office_upgrade_without_a_lost_node(
     profile.write_text(profile.read_text().replace(cluster.endpoints[2], "127.0.0.1:9"))
     assert "1 of 3 operators" in run(*command, "dora").out
     assert "2 of 3 operators" in run(*command, "second").out
-    assert "uses rules version 4" in run(*command, "operator").out
+    assert "uses rules version 5" in run(*command, "operator").out
 
 
 @pytest.mark.thorough

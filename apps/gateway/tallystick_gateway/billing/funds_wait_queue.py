@@ -98,14 +98,11 @@ class _CachedRefusal:
 
 
 class WaitQueue:
-    def __init__(self, *, limits_report_holds: bool = True, is_shared: bool = False) -> None:
-        """Creates the wait queue. `limits_report_holds` is whether the ledger's spending limit
-        errors say if open holds are the cause. `is_shared` is whether other workers create holds.
-        """
+    def __init__(self, *, is_shared: bool = False) -> None:
+        """Creates the wait queue. `is_shared` is whether other workers create holds."""
         self._accounts: dict[bytes, _AccountQueue] = {}  # by account or by SPEND key
         self._refusals: OrderedDict[Hashable, _CachedRefusal] = OrderedDict()
         self._positions = count()
-        self._limits_report_holds = limits_report_holds
         self._is_shared = is_shared
 
     @property
@@ -242,7 +239,7 @@ class WaitQueue:
     def _may_pass(self, error: RecordRefused) -> bool:
         """Whether a rejected hold might succeed once other holds have closed."""
         if isinstance(error, LimitExceeded):
-            return error.by_holds or not self._limits_report_holds
+            return error.by_holds
         return isinstance(error, FundsHeld) or error.code == MANDATE_EXCEEDED
 
 

@@ -129,6 +129,7 @@ class Watchdog:
             "the providers' prices": self._check_offers,
             "the webhook": self._check_webhook,
             "restores": self._check_restores,
+            "the rules": self._check_rules,
             "lost changes": self._check_lost_changes,
             "the gateway's expiries": partial(self._scan, scan.gateway_expiries),
             "the customers' expiries": partial(self._scan, scan.customer_expiries),
@@ -270,6 +271,10 @@ class Watchdog:
         for credit in await self._database.run(Payments(database).open):
             if credit.failure:
                 found.note(explain_failure(credit, amounts))
+
+    async def _check_rules(self, found: CheckResults) -> None:
+        if (state := await self._client.rules()).is_upgrade_due:
+            found.note(ProblemKind.OLD_RULES.of(version=state.version))
 
     async def _check_settings(self, found: CheckResults) -> None:
         catalog = self._catalog

@@ -485,6 +485,13 @@ class ProblemKind(Enum):
         "Extend it with your OWNER key (in a shop, bring back `keys/`):",
         "tallystick key extend %(file)s -k %(owner)s",
     )
+    OLD_RULES = Wording(
+        "The ledger uses rules version %(version)s. Newer rules charge and limit correctly in more "
+        "cases.",
+        "Install this release wherever the ledger is read or backed up. Then upgrade the rules "
+        "with the operator's key (in a shop, bring back `keys/`). This cannot be undone:",
+        "tallystick rules upgrade",
+    )
     ZONE_DUE = Wording(
         "The time zone table %(zone)s %(state)s.",
         "Renew it with the operator's key (in a shop, bring back `keys/`):",

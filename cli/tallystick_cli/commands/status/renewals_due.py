@@ -1,19 +1,22 @@
-"""Finds the time zones, keys, mandates and grants that `tallystick status` should warn about."""
+"""Finds the old rules and the expiries that `tallystick status` should warn about."""
 
 import time
 from collections.abc import Iterator
 
 from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.renewals import expiries
+from tallystick.renewals.old_rules import old_rules_problem
 from tallystick_cli.support import keyring
 from tallystick_cli.support.session import Session
 from tallystick_ledger.state_rows import KeyStatus, ZoneRow
 
 
 def renewals_due(opened: Session) -> Iterator[str]:
-    """Yields a sentence for each time zone that is due, and each object of the key's principal."""
+    """Yields a sentence for old rules, and for each zone or object of the principal that is due."""
     now_ns = time.time_ns()
     try:
+        if (rules := opened.client.rules()).is_upgrade_due:
+            yield old_rules_problem(rules.version)
         yield from filter(None, (each.problem(now_ns) for each in _read(opened, now_ns)))
     except (AccessDenied, ConfigurationError):
         pass  # there is no key, or it may read only zones

@@ -7,7 +7,6 @@ import typer
 
 from tallystick.texts.escaping import for_terminal
 from tallystick_cli.support.formatting import join_names
-from tallystick_cli.support.keyring import key_name
 from tallystick_cli.support.operators.group import minority_warnings, quorum_warnings
 from tallystick_cli.support.operators.pending_votes import pending_warnings
 from tallystick_cli.support.operators.proposals import describe
@@ -25,7 +24,6 @@ from tallystick_ledger.records import (
     ReferenceWindow,
     Scope,
 )
-from tallystick_ledger.rules import THIRD
 
 _Records = Sequence[Record | Raw]
 _Votes = dict[PublicKey, PrincipalId]  # the operator of each OPERATE key
@@ -68,7 +66,6 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
     warnings += minority_warnings(count, quorum, len(powers.operators))
     warnings += [successor_warning(x.successor) for x in records if isinstance(x, Issuer)]
     warnings += _lower_caps(providers, records)
-    warnings += _genesis_warnings(providers, before, after)
     warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
     for key in sorted(after.keys() - before.keys()):
         is_new = after[key] not in powers.operators
@@ -121,20 +118,6 @@ def _apply(records: _Records, votes: _Votes, quorum: int) -> tuple[_Votes, int]:
         ):
             after[record.key] = record.principal
     return after, quorum
-
-
-def _genesis_warnings(providers: Providers, before: _Votes, after: _Votes) -> Iterator[str]:
-    opened = providers.opened
-    if (genesis := opened.client.genesis) is None:
-        return
-    had, has = ({*genesis.operators} & each.keys() for each in (before, after))
-    still_needed = had - has if had - has and providers.rules_in_force().version < THIRD else ()
-    for key in sorted(still_needed):
-        yield (
-            f"The key {key_name(opened.directory, key)} is in the genesis. An upgrade of the rules "
-            f"needs {genesis.operator_quorum} of the {len(genesis.operators)} genesis keys even "
-            "after their revocation, so its owner must keep it."
-        )
 
 
 def _print_warnings(warnings: Sequence[str]) -> None:

@@ -85,15 +85,12 @@ def require_one_newcomer(providers: Providers, records: _Records) -> None:
     names = [each.name for each in signing]
     gives_vote = any(adds_vote(x.record, powers) and _is_completed_by(x, own) for x in signing)
     if gives_vote and (others := _other_new_votes(powers, pending, records)):
-        remedy = "wait until that proposal expires"
-        if providers.rules_in_force().signatures_are_revocable:
-            remedy = f"ask them to run `tallystick proposal withdraw {others[0].number}`"
         raise CommandFailed(
             f"Nothing was signed, because proposal {summarize(providers, others[0])} adds a vote "
             f"too. {_ONE_AT_A_TIME}",
             advice="Ask its signers whose key that is. If it is another party's, run `tallystick "
             f"proposal sign` with {' and then '.join(names)}, and then this command again. "
-            f"Otherwise {remedy}.",
+            f"Otherwise ask them to run `tallystick proposal withdraw {others[0].number}`.",
         )
 
 
