@@ -29,7 +29,7 @@ class GenesisParameters:
         origin: The ledger's public name.
         operators: Operator keys in addition to the creator's.
         operator_quorum: The number of operators that must sign a proposal.
-        rules_version: The initial rules version.
+        rules_version: The initial rules version. Only tests choose an older one.
         max_lifetime_s: The maximum validity of an envelope.
         reference_days: How long idempotency keys are remembered.
         hold_retention_s: How long finished holds stay in the state.
@@ -38,7 +38,7 @@ class GenesisParameters:
     origin: str = DEFAULT_ORIGIN
     operators: tuple[PublicKey, ...] = ()
     operator_quorum: int = 1
-    rules_version: int = rules.DEFAULT
+    rules_version: int = rules.NEWEST
     max_lifetime_s: int = DEFAULT_LIFETIME_S
     reference_days: int = DEFAULT_REFERENCE_DAYS
     hold_retention_s: int = DEFAULT_HOLD_RETENTION_S

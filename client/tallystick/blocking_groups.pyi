@@ -244,6 +244,7 @@ class BlockingRules(Blocking[Rules]):
     __call__ = blocking(Rules.__call__)
     approve = blocking(Rules.approve)
     approve_loss = blocking(Rules.approve_loss)
+    check_nodes = blocking(Rules.check_nodes)
     upgrade = blocking(Rules.upgrade)
     remember_references = blocking(Rules.remember_references)
 

@@ -41,7 +41,7 @@ from tallystick.texts.text_files import read_bytes, read_text, write_text
 from tallystick_ledger.config.settings import PREFIX, locate_problem, misspelt_variable, must_be
 from tallystick_ledger.config.text_files import decode_text, strip_lines
 from tallystick_ledger.config.toml_json_parsing import did_you_mean, parse_json, parse_toml
-from tallystick_ledger.errors import LedgerError, SavedTextError
+from tallystick_ledger.errors import LedgerError, SavedTextError, UnknownRulesError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.ids import LedgerId, PrincipalId, operator_principal
@@ -121,6 +121,8 @@ class Profile:
             return None
         try:
             return Genesis.decode(_read(self.genesis))
+        except UnknownRulesError as error:
+            raise ConfigurationError(f"{self.genesis}: {error}.") from error
         except LedgerError as error:
             raise ConfigurationError(f"{self.genesis} is not a genesis file: {error}.") from error
 

@@ -8,6 +8,7 @@ The hierarchy:
     ├── RefusedError (ValueError)      input rejected before sequencing; `code` is 1 to 63
     │   └── MalformedError             `code` is MALFORMED
     ├── GenesisError (ValueError)      invalid genesis
+    │   └── UnknownRulesError          its rules version is newer than this release
     ├── RowError (ValueError)          invalid state row, result, effect or leaf
     ├── ProofError (ValueError)        invalid proof, note, checkpoint or receipt
     │   └── UnknownNodesError          signed by nodes that the verifier does not know
@@ -53,6 +54,10 @@ class MalformedError(RefusedError):
 
 class GenesisError(LedgerError, ValueError):
     """A genesis is malformed or inconsistent."""
+
+
+class UnknownRulesError(GenesisError):
+    """A genesis names a rules version of a later release."""
 
 
 class RowError(LedgerError, ValueError):

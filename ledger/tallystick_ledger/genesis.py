@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, Self
 
 from tallystick_ledger import limits, rules
-from tallystick_ledger.errors import FieldError, GenesisError
+from tallystick_ledger.errors import FieldError, GenesisError, UnknownRulesError
 from tallystick_ledger.ids import NS_PER_S, LedgerId, PublicKey, require_length, require_uint
 from tallystick_ledger.signing import keys
 
@@ -214,6 +214,8 @@ class Genesis:
         operator_count, node_count = fields[8:10]
         if magic != MAGIC or format_version != FORMAT_VERSION:
             raise GenesisError("invalid genesis: wrong magic number or format version")
+        if rules_version > rules.NEWEST:
+            raise UnknownRulesError(rules.describe_unknown(rules_version))
         _require_count("operators", operator_count, limits.MAX_OPERATORS)
         _require_count("nodes", node_count, limits.MAX_NODES)
         nodes_at = limits.GENESIS_HEADER_BYTES + limits.KEY_BYTES * operator_count

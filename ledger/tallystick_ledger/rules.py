@@ -19,10 +19,16 @@ THIRD: Final = 3
 # From this version on, the state before a block decides whether the block may upgrade to it.
 FOURTH: Final = 4
 FIFTH: Final = 5
-# The newest version that this release supports.
+# The newest version that this release supports, and that of every new ledger.
 NEWEST: Final = 5
-# The version that new ledgers start with. Release 0.7.0 cannot read a newer genesis.
-DEFAULT: Final = NEWEST
+
+
+def describe_unknown(version: int) -> str:
+    """Returns why a program stops at a version above `NEWEST`."""
+    return (
+        f"the ledger uses rules version {version}, but this release knows only versions up to "
+        f"{NEWEST}: install a newer release"
+    )
 
 
 @dataclass(frozen=True, slots=True)

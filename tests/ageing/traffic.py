@@ -25,7 +25,7 @@ from tallystick import (
 )
 from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.limits import MAX_SETTLED_WINDOWS, PRICE_UNITS
-from tallystick_ledger.records import Card
+from tallystick_ledger.records import Card, Take
 
 NOTICE_S = 300  # of a rate card
 _PARTIES = ("buyer.USD", "seller.USD")
@@ -143,6 +143,7 @@ class Traffic:
     def _charge(self) -> None:
         """Captures one hold, releases a cross-ledger one, and leaves one to expire."""
         hold = self._reserve(terms=CardTerms(self.card, self._model))
+        self._client.send(Take(hold), signer=self._keys["seller.meter"])
         self._client.holds.extend(hold, self._amount(), signer=self._keys["buyer.spend"])
         self.charges["card"] = self._capture(hold)
         destination = Destination(b"else", self._rng.randbytes(16), self._amount())

@@ -3,14 +3,16 @@
 import json
 import random
 import shutil
+import time
 from pathlib import Path
 from typing import Any, Final
 
 from typer.testing import CliRunner
 
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cli import app
-from tallystick_cluster.layout import ClusterLayout, free_addresses
+from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses
 from tallystick_cluster.manage import kill_node, wait_ready
 from tallystick_demo.log_replay import NodeReplay, replay_nodes
 from tallystick_ledger import rules
@@ -59,7 +61,9 @@ class Operator:
         return ClusterLayout.open(self.home)
 
     def start(self) -> None:
-        self._cluster("up", "--rules", FIRST_RULES)
+        terms = GenesisParameters(rules_version=FIRST_RULES)
+        create_cluster(self.home, node_count=FEWEST_NODES, now_ns=time.time_ns(), terms=terms)
+        self._cluster("up")
         self._run("key", "add", "auditor", "--scope", "audit")
         for node in self._nodes():
             self._save_keys(node)
@@ -134,7 +138,7 @@ class Operator:
         self._cluster("restart")
         if self._rules < rules.NEWEST:
             self._run("rules", "upgrade")
-            self._rules += 1
+            self._rules = rules.NEWEST
 
     def back_up(self) -> None:
         self._run("backup", self._nightly, "-k", "auditor")

@@ -36,7 +36,7 @@ from tallystick_ledger.ids import (
     SequenceNumber,
     id_time_ns,
 )
-from tallystick_ledger.rules import DEFAULT, NEWEST
+from tallystick_ledger.rules import NEWEST
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec.digest import digest
 from tallystick_node.clients import access
@@ -91,7 +91,7 @@ _ABORTS = {
 def make_genesis(
     node_count: int = 3,
     max_lifetime_ns: int = 600_000_000_000,
-    rules_version: int = DEFAULT,
+    rules_version: int = NEWEST,
 ) -> Genesis:
     nodes = [
         GenesisNode(raft_id, bytes([raft_id]) * 32, _key(10 + raft_id), _key(20 + raft_id))

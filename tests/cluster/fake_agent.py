@@ -152,7 +152,7 @@ def world_in(home: Path) -> Iterator[TwoLedgers]:
     with ExitStack() as stack:
         clusters = []
         for each in (south, north):
-            terms = GenesisParameters(origin=f"example.org/{each.name}", rules_version=3)
+            terms = GenesisParameters(origin=f"example.org/{each.name}")
             clusters.append(
                 Nodes(create_cluster(each, node_count=1, now_ns=time.time_ns(), terms=terms))
             )

@@ -68,7 +68,7 @@ def cluster(tmp_path: Path) -> Iterator[ClusterLayout]:
 
 def test_a_cluster_is_made_once_and_read_back(cluster: ClusterLayout) -> None:
     assert ClusterLayout.open(cluster.directory) == cluster
-    assert Genesis.decode(cluster.genesis).rules_version == rules.DEFAULT
+    assert Genesis.decode(cluster.genesis).rules_version == rules.NEWEST
     with pytest.raises(ClusterExistsError):
         create_cluster(cluster.directory, node_count=1, now_ns=time.time_ns())
 

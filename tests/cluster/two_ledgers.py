@@ -49,7 +49,7 @@ class Side:
 
 @asynccontextmanager
 async def side(directory: Path, symbol: str) -> AsyncIterator[Side]:
-    terms = GenesisParameters(rules_version=3)
+    terms = GenesisParameters()
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns(), terms=terms)
     async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
         made = Side(layout, node, client)

@@ -57,7 +57,7 @@ async def main(cluster: str, receipt: Path) -> None:
         await asyncio.gather(*(work() for _ in range(WORKERS)))
         found = defaultdict(list)
         paid = HistoryFilter(counterparty=mine)
-        async for entry in client.history.entries(theirs, wanted=paid, signer=me):
+        async for entry in client.history(theirs, wanted=paid, signer=me):
             found[entry.record.reference].append(entry.sequence)
         faults = [
             f"payment {number} was answered with {told.get(number, 'an error')}, "

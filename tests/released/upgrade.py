@@ -177,13 +177,10 @@ class Upgrade:
         until(has_all, f"node {raft_id} catches up", WAIT_S)
 
     def change_rules(self) -> None:
-        """Upgrades the rules one version at a time."""
-        where = ("--profile", self.directory)
-        while (version := json.loads(TODAY.run("rules", "show", "--json", *where))["version"]) < (
-            rules.NEWEST
-        ):
-            with self.step(f"rules {version} become rules {version + 1}"):
-                TODAY.run("rules", "upgrade", *where)
+        """Upgrades the rules to the newest version with one command."""
+        with self.step(f"the rules become version {rules.NEWEST}"):
+            shown = TODAY.run("rules", "upgrade", "--json", "--profile", self.directory)
+            assert json.loads(shown)["version"] == rules.NEWEST
 
     def join(self) -> None:
         """Adds a node and makes it the leader."""

@@ -28,6 +28,7 @@ from tallystick_admin.backup.archive.files import (
     Backup,
     BackupError,
     DamagedBackupError,
+    LaterFormatError,
     parse_decisions,
 )
 from tallystick_admin.backup.archive.used_decisions import UsedDecisions, record_source, starts_with
@@ -39,6 +40,7 @@ from tallystick_admin.backup.sources import (
     find_sources,
     is_confirmed,
 )
+from tallystick_ledger import rules
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.restore import Restoration
@@ -79,6 +81,7 @@ def back_up(
 
     Raises:
         LedgerForked: The nodes' log conflicts with the backup.
+        LaterFormatError: The ledger's rules are newer than this release.
         BackupError: No node provided a log that enough nodes signed.
         TallystickError: No node is reachable, or the key may not read the log.
     """
@@ -112,6 +115,7 @@ def back_up(
             writer.roll_back()
             complaints.append(f"{endpoints.pop(0)}: {error}")
             if not endpoints:
+                _raise_if_rules_unknown(client)
                 _raise_if_diverged(client, sources, known)
                 raise _failure(backup, error, [*complaints, *warnings]) from error
         else:
@@ -120,6 +124,12 @@ def back_up(
                 break
     warnings += [f"switched to another node: {each}" for each in complaints]
     return Copied(warnings, sources.skipped)
+
+
+def _raise_if_rules_unknown(client: Client) -> None:
+    """Asks all nodes, because a single node's block must not end the backup for good."""
+    if (version := client.rules().version) > rules.NEWEST:
+        raise LaterFormatError(rules.describe_unknown(version))
 
 
 def _failure(backup: Backup, last: Exception, complaints: Sequence[str]) -> BackupError:

@@ -15,7 +15,7 @@ from tallystick import Client
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
 from tallystick.texts.escaping import for_terminal
 from tallystick_admin.backup.archive.archiver import Archiver
-from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.backup.archive.files import Backup, LaterFormatError
 from tallystick_admin.backup.archiving import collect_signatures, extend_archive
 from tallystick_admin.backup.scrubbing import Scrubber
 from tallystick_admin.commands.error_conversion import error_text
@@ -50,7 +50,8 @@ class Follower:
         """Runs until SIGINT or SIGTERM, which are safe at any point.
 
         Raises:
-            AccessDenied, ConfigurationError, LedgerForked: Trying again would not help.
+            AccessDenied, ConfigurationError, LedgerForked, LaterFormatError: Trying again would
+                not help.
         """
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         with suppress(KeyboardInterrupt), closing(self):
@@ -107,7 +108,7 @@ def is_final(error: Exception) -> bool:
     """Returns whether trying again cannot help. A wrong clock may be corrected meanwhile."""
     if isinstance(error, AccessDenied):
         return not error.is_token_invalid
-    return isinstance(error, ConfigurationError | LedgerForked)
+    return isinstance(error, ConfigurationError | LedgerForked | LaterFormatError)
 
 
 def describe(error: Exception, backup: Backup) -> str:

@@ -13,7 +13,7 @@ from tallystick import marketplace
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.keys.keyfile import read_key_file
 from tallystick.texts.members_files import find_history
-from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption, RulesOption
+from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption
 from tallystick_admin.genesis_parameters import (
     DEFAULT_HOLD_RETENTION_S,
     DEFAULT_LIFETIME_S,
@@ -30,7 +30,7 @@ from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.proofs import checkpoints
-from tallystick_ledger.rules import DEFAULT, Rules
+from tallystick_ledger.rules import Rules
 
 app = typer.Typer(no_args_is_help=True, help="Create or show a ledger's genesis file.")
 
@@ -90,7 +90,6 @@ def new(
     ] = DEFAULT_LIFETIME_S,
     reference_days: ReferenceDaysOption = None,
     hold_retention_s: HoldRetentionOption = None,
-    rules: RulesOption = None,
     as_json: _Json = False,
 ) -> None:
     """Create the genesis file of a new ledger. Its hash becomes the ledger's ID."""
@@ -98,7 +97,6 @@ def new(
         origin=origin,
         operators=tuple(operator_key(each) for each in operator or ()),
         operator_quorum=quorum,
-        rules_version=rules or DEFAULT,
         max_lifetime_s=max_lifetime_s,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
         hold_retention_s=hold_retention_s or DEFAULT_HOLD_RETENTION_S,

@@ -11,7 +11,6 @@ from tallystick_admin.genesis_parameters import (
     MAX_HOLD_RETENTION_S,
     MIN_HOLD_RETENTION_S,
 )
-from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_REFERENCE_WINDOW_NS
 
 _MAX_DAYS = MAX_REFERENCE_WINDOW_NS // DAY_NS
@@ -34,14 +33,5 @@ HoldRetentionOption: TypeAlias = Annotated[
         help="Seconds for which nodes keep finished holds in memory. This choice is permanent. "
         "A crashed gateway can charge its open calls if it is down for at most this long. "
         f"Default: {DEFAULT_HOLD_RETENTION_S}.",
-    ),
-]
-RulesOption: TypeAlias = Annotated[
-    int | None,
-    typer.Option(
-        "--rules",
-        min=rules.FIRST,
-        max=rules.NEWEST,
-        help=f"Initial rules version of the ledger. Default: {rules.DEFAULT}.",
     ),
 ]

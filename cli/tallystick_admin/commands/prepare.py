@@ -38,7 +38,7 @@ from tallystick_admin.addresses import (
 from tallystick_admin.bundles import Bundle, KeyRequest
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.genesis import ORIGIN, operator_data, operator_facts, operator_key
-from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption, RulesOption
+from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption
 from tallystick_admin.genesis_parameters import (
     DEFAULT_HOLD_RETENTION_S,
     DEFAULT_REFERENCE_DAYS,
@@ -48,7 +48,6 @@ from tallystick_admin.new_ledger import LedgerPlan, create_ledger
 from tallystick_cli.support.options import JsonOption
 from tallystick_cli.support.output import Report, Table
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.rules import DEFAULT
 from tallystick_node.admin.key_backup import WHAT_TO_SAVE
 from tallystick_node.directory_sync import is_unused, replace_file
 from tallystick_node.peers.identity import GENESIS_FILE
@@ -122,7 +121,6 @@ def prepare(
     ] = METRICS_HOST,
     reference_days: ReferenceDaysOption = None,
     hold_retention_s: HoldRetentionOption = None,
-    rules: RulesOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Prepare a new ledger for several hosts.
@@ -135,7 +133,6 @@ def prepare(
         origin=origin,
         operators=tuple(map(operator_key, operators or ())),
         operator_quorum=1 if quorum is None else quorum,
-        rules_version=rules or DEFAULT,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
         hold_retention_s=hold_retention_s or DEFAULT_HOLD_RETENTION_S,
     )

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tallystick.errors import ConfigurationError
 from tallystick.texts.text_files import read_bytes
-from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.errors import LedgerError, UnknownRulesError
 from tallystick_ledger.genesis import Genesis
 
 
@@ -13,5 +13,7 @@ def read_genesis(path: Path) -> Genesis:
         return Genesis.decode(read_bytes(path))
     except OSError as error:
         raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error
+    except UnknownRulesError as error:
+        raise ConfigurationError(f"{path}: {error}.") from error
     except LedgerError as error:
         raise ConfigurationError(f"{path} is not a valid genesis file: {error}.") from error

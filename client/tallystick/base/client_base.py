@@ -14,7 +14,7 @@ from tallystick.keys.signers import Signers
 from tallystick.profile import find_key, find_profile, load_profile, members_path
 from tallystick.texts.id_resolution import NamedIds
 from tallystick.transport.node_pool import NodePool
-from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.errors import LedgerError, UnknownRulesError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.ids import NS_PER_S, LedgerId, PrincipalId, UnitId
@@ -248,6 +248,8 @@ def _read_ledger(ledger: Genesis | bytes) -> tuple[Genesis | None, LedgerId]:
         return None, LedgerId(ledger)
     try:
         genesis = Genesis.decode(ledger)
+    except UnknownRulesError as error:
+        raise ConfigurationError(f"Cannot use the genesis: {error}.") from error
     except LedgerError as error:
         raise ConfigurationError(f"Invalid genesis: {error}.") from error
     return genesis, genesis.ledger_id

@@ -17,7 +17,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
 from tallystick.profile import PATH_VARIABLE, find_profile
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption, RulesOption
+from tallystick_admin.commands.options import HoldRetentionOption, ReferenceDaysOption
 from tallystick_admin.genesis_parameters import (
     DAY_NS,
     DEFAULT_HOLD_RETENTION_S,
@@ -42,7 +42,6 @@ from tallystick_cluster.rolling_restart import CATCH_UP_TIMEOUT_S, restart_nodes
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import NS_PER_S
-from tallystick_ledger.rules import DEFAULT
 from tallystick_node.admin.key_backup import (
     KEEP_DIRECTORY,
     back_up_keys,
@@ -77,7 +76,6 @@ def up(
     ] = None,
     reference_days: ReferenceDaysOption = None,
     hold_retention_s: HoldRetentionOption = None,
-    rules: RulesOption = None,
     directory: _Directory = None,
     timeout_s: Annotated[
         float, typer.Option(help="Seconds to wait for a leader to be elected.")
@@ -86,8 +84,8 @@ def up(
 ) -> None:
     """Start a local cluster, creating it first if it does not exist.
 
-    A new cluster gets its own keys, certificates and genesis. --nodes, --reference-days,
-    --hold-retention-s and --rules apply only to a new cluster.
+    A new cluster gets its own keys, certificates and genesis. --nodes, --reference-days and
+    --hold-retention-s apply only to a new cluster.
     """
     where = manage.cluster_directory(directory)
     moved: dict[str, str] = {}
@@ -100,12 +98,10 @@ def up(
             _require_same(where, "--reference-days", reference_days, days_there)
             retention_s = genesis.hold_retention_ns / NS_PER_S
             _require_same(where, "--hold-retention-s", hold_retention_s, retention_s)
-            _require_same(where, "--rules", rules, genesis.rules_version)
             if moved := reassign_taken_ports(layout):
                 layout = ClusterLayout.open(where)
         else:
             terms = GenesisParameters(
-                rules_version=rules or DEFAULT,
                 reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
                 hold_retention_s=hold_retention_s or DEFAULT_HOLD_RETENTION_S,
             )

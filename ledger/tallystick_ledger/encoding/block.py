@@ -87,6 +87,14 @@ class BlockHeader:
             raise MalformedError(f"invalid block header: {error}") from error
 
 
+def unknown_rules_of(block: bytes) -> str:
+    """Returns why this release cannot read a block of newer rules, or "" for any other data."""
+    if len(block) < _HEADER.size:
+        return ""
+    magic, _, version, *_ = _HEADER.unpack_from(block)
+    return rules.describe_unknown(version) if magic == MAGIC and version > rules.NEWEST else ""
+
+
 @dataclass(frozen=True, slots=True)
 class Block:
     header: BlockHeader

@@ -14,6 +14,7 @@ from typing import Final
 from tallystick_core import block_header, check_block
 
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import unknown_rules_of
 from tallystick_node.consensus.actions import BadBlock, BlockJob, CheckBlocks
 from tallystick_node.consensus.upgrade_check import needs_state
 from tallystick_node.environment import Environment
@@ -92,7 +93,7 @@ class BlockChecker:
             )
             self.signatures_verified += found.signatures
             if found.code:
-                return BadBlock(job, found.code, found.detail)
+                return BadBlock(job, found.code, unknown_rules_of(job.block) or found.detail)
             version = block_header(job.block).rules_version
             is_upgrade = needs_state(job.before.rules_version, version)
             if is_upgrade and self._is_unapproved_upgrade(job.block):

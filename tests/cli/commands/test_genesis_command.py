@@ -24,18 +24,18 @@ TEMPLATE = ("genesis", "new", "market", "--template", "marketplace")
 
 
 def test_genesis_template_honors_all_options(run: Run) -> None:
-    wanted = ("--quorum", "2", "--operator", SECOND, "--max-lifetime-s", "300", "--rules", "2")
+    wanted = ("--quorum", "2", "--operator", SECOND, "--max-lifetime-s", "300")
     wanted += ("--reference-days", "400", "--hold-retention-s", "600")
     made = run(*TEMPLATE, *wanted, "--origin", "example.org/x", "--json").json
     assert (made["operator_quorum"], len(made["operators"])) == (2, 2)
     assert SECOND in made["operators"]
     assert made["max_lifetime_ns"] == 300 * 10**9
-    assert (made["rules_version"], made["origin"]) == (2, "example.org/x")
+    assert (made["rules_version"], made["origin"]) == (5, "example.org/x")
     assert run("genesis", "show", "market/genesis.bin", "--json").json == made
     assert made["reference_window_ns"] == 400 * DAY_NS
     assert made["hold_retention_ns"] == 600 * 10**9
     assert made["caps"]["references"] == 400_000_000
-    assert "version 2 at genesis" in run("genesis", "show", "market/genesis.bin").out
+    assert "version 5 at genesis" in run("genesis", "show", "market/genesis.bin").out
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,6 @@ def test_genesis_template_honors_all_options(run: Run) -> None:
         ("--quorum", "2"),
         ("--max-lifetime-s", "0"),
         ("--origin", "A"),
-        ("--rules", "5"),
         ("--reference-days", "0"),
         ("--hold-retention-s", "599"),
     ],
@@ -61,7 +60,6 @@ def test_cluster_up_rejects_changed_genesis_options(run: Run, tmp_path: Path) ->
     create_cluster(tmp_path / "one", node_count=1, now_ns=time.time_ns())
     for option, there, other in (
         ("--nodes", 1, 3),
-        ("--rules", 3, 2),
         ("--reference-days", 100, 1),
         ("--hold-retention-s", 3600, 600),
     ):

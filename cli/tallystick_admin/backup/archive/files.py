@@ -44,7 +44,7 @@ from tallystick_admin.backup.archive import log_files
 from tallystick_admin.backup.archive.log_files import JoinedFiles, LogFileEntry, LogFileError
 from tallystick_admin.backup.audit.replay import AuditError, FileBlocks
 from tallystick_ledger import rules
-from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.errors import LedgerError, UnknownRulesError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import (
@@ -191,6 +191,8 @@ class Manifest:
                     f"unsupported backup format {content['format']}: it was created by a later "
                     "release"
                 )
+            if content["rules_version"] > rules.NEWEST:
+                raise LaterFormatError(rules.describe_unknown(content["rules_version"]))
             peaks = tuple(map(bytes.fromhex, content["tree"]["peaks"]))
             return cls(
                 tuple(LogFileEntry(**part) for part in content["parts"]),
@@ -228,6 +230,8 @@ class Backup:
         self._copies: DirectoryStorage | None = None
         try:
             self.genesis = Genesis.decode(self._read(GENESIS_FILE))
+        except UnknownRulesError as error:
+            raise LaterFormatError(str(error)) from error
         except LedgerError as error:
             raise BackupError(f"{GENESIS_FILE} is corrupt: {error}") from error
         self.contents = Manifest.decode(self._read(CONTENTS_FILE))

@@ -31,6 +31,7 @@ from tallystick_admin.backup.archive.log_files import (
     verify,
 )
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import unknown_rules_of
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs import checkpoints
@@ -170,7 +171,8 @@ class BackupWriter:
         )
         if check.code:
             raise BackupError(
-                f"invalid block at record {before.next_sequence}: {Code(check.code).name}: "
+                unknown_rules_of(block)
+                or f"invalid block at record {before.next_sequence}: {Code(check.code).name}: "
                 f"{check.detail}"
             )
         tree, member = (

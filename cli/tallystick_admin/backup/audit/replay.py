@@ -28,6 +28,7 @@ from tallystick_core import Applied, BlockCheck, BlockError, Kernel, check_block
 from tallystick_admin.backup.audit.offices import Offices
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import unknown_rules_of
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import PublicKey
@@ -170,7 +171,8 @@ def audit(
                 threads=threads,
             )
             if check.code:
-                raise AuditError(number, f"{Code(check.code).name}: {check.detail}")
+                invalid = f"{Code(check.code).name}: {check.detail}"
+                raise AuditError(number, unknown_rules_of(block) or invalid)
             found.offices.before_block(found.envelopes, block)
             try:
                 applied = replay.apply(block, threads)

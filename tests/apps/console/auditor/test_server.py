@@ -84,7 +84,7 @@ def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):
     (line,) = quote["lines"]
     terms = f"--quote {quote['quote']} --model {line['model']} --used {line['meter']}=1200"
     say(f"meter alice.usd bob.usd 0.0012 USD {terms} -k alice")
-    for line in ("credit bob.usd 500 USD -k city", "rules upgrade", "unit ceiling 700 USD"):
+    for line in ("credit bob.usd 500 USD -k city", "unit ceiling 700 USD"):
         say(line)
     with console() as (browser, secret):
         for page in audit.PAGES:
@@ -159,7 +159,7 @@ def test_credit_is_counted_as_by_provider_list(say, tmp_path):
     path.write_text(json.dumps(saved))
     assert supplies() == found
 
-    for line in ("unit new GBP --issuer city", "rules upgrade", "unit ceiling 0 GBP"):
+    for line in ("unit new GBP --issuer city", "unit ceiling 0 GBP"):
         say(line)
     assert supplies()["GBP"].ceiling == 0
 
