@@ -322,10 +322,10 @@ def _open(storage: Storage, genesis: Genesis) -> Backup:
         found = Backup.create(storage, genesis) if is_new else Backup(storage)
     except OSError as error:
         raise CommandFailed(f"Failed to write {storage}: {error.strerror}.") from error
-    except StorageError as error:
+    except (StorageError, LaterFormatError) as error:
         raise CommandFailed(f"Failed to open {storage}: {error}.") from error
     except BackupError as error:
-        can_repair = not isinstance(error, LaterFormatError) and has_backup_files(storage)
+        can_repair = has_backup_files(storage)
         advice = f"Run `tallystick backup {storage} --repair`." if can_repair else ""
         raise CommandFailed(
             f"The backup is incomplete or corrupt: {error}.", advice=advice

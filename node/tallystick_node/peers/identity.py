@@ -31,7 +31,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.errors import LedgerError, UnknownRulesError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.restore import check_all_signatures, lineage, parse_all
@@ -256,6 +256,8 @@ def _checked_member(genesis: Genesis, nodes: bytes, raft_id: int, keys: Path) ->
 def _decode_genesis(content: bytes) -> Genesis:
     try:
         return Genesis.decode(content)
+    except UnknownRulesError as error:
+        raise WrongStoreError(str(error)) from error
     except LedgerError as error:
         raise WrongStoreError(f"invalid genesis: {error}") from error
 

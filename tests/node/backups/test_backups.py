@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
@@ -24,11 +25,12 @@ from tallystick import AccessDenied, InsufficientFunds, InvalidArgument, Signer,
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_admin.backup import copying as backing_up
-from tallystick_admin.backup.archive.files import Backup, BackupError
+from tallystick_admin.backup.archive.files import Backup, BackupError, LaterFormatError
 from tallystick_admin.backup.archive.log_files import LogFileEntry
 from tallystick_admin.backup.audit.replay import AuditError, FileBlocks
 from tallystick_admin.backup.restore.node_directory import check_directory, restore_node
 from tallystick_admin.commands.backup import backup as add
+from tallystick_admin.commands.backup_follow import is_final
 from tallystick_admin.commands.restore import restore
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_cli.support.options import Options
@@ -126,6 +128,23 @@ async def test_backup_rejects_tampered_log_from_node(world: PartiesNode, backup:
         assert Backup(backup.storage.path).contents.tree.size == 0
     await run(world, backup)
     assert audited(backup) == world.node.kernel.state_digest()
+
+
+async def test_a_backup_stops_at_newer_rules_but_not_at_one_nodes_claim(
+    world: PartiesNode, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def upgraded(page):
+        return [(block[:6] + b"\x06\x00" + block[8:], rows) for block, rows in page]
+
+    with pytest.raises(BackupError, match="rules version 6") as claimed:
+        await run(world, backup, spoil=upgraded)
+    assert not is_final(claimed.value)
+    monkeypatch.setattr(
+        "tallystick.resources.rules.RulesState.version", property(lambda _: 6, Mock())
+    )
+    with pytest.raises(LaterFormatError, match="rules version 6") as stopped:
+        await run(world, backup, spoil=upgraded)
+    assert is_final(stopped.value)
 
 
 async def test_backup_falls_back_to_another_node_on_invalid_block(
