@@ -86,5 +86,5 @@ def test_default_idempotency_window_is_100_days(run: Run, tmp_path: Path) -> Non
 def test_genesis_defaults_to_the_newest_rules(tmp_path: Path) -> None:
     layout = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns(), origin="example.org/y")
     genesis = Genesis.decode(layout.genesis)
-    assert (genesis.rules_version, genesis.origin) == (3, "example.org/y")
+    assert (genesis.rules_version, genesis.origin) == (5, "example.org/y")
     assert (GenesisParameters().operator_quorum, genesis.operator_quorum) == (1, 1)

@@ -33,7 +33,7 @@ def test_a_genesis(run, line):
 @pytest.mark.parametrize("is_upgraded", [True, False])
 @pytest.mark.parametrize(
     "line",
-    ["backup saved", "backup saved --follow", "audit saved", "restore saved node-1 --decide --yes"],
+    ["backup saved", "backup saved --follow", "audit saved", "restore saved node-1"],
 )
 def test_a_backup(run, cluster, line, is_upgraded):
     Backup.create(Path("saved"), cluster.genesis)
