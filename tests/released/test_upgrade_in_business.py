@@ -26,8 +26,10 @@ pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200
 
 USD = 10**9
 CALLERS, CALLS_PER_STEP = 3, 20
+BACK_UP = "backup ../backup -k auditor"
 SET_UP = (
     *(f"principal new {name}" for name in ("bank", "shop", "acme", "own")),
+    "key add auditor --scope audit",
     "unit new USD --exponent 9 --issuer bank",
     *(f"account open --unit USD --name {name}.usd -k {name}" for name in ("acme", "own")),
     "account open --unit USD --name direct.usd -k shop",
@@ -102,6 +104,8 @@ async def test_balances_and_bills_stay_exact(release, tmp_path, monkeypatch):
             bills = (await command(TODAY, f"bill -k shop {options}"))["bills"]
             totals = {each["customer"]: int(each["total"]) for each in bills}
             assert totals == {"acme.usd": served, "own.usd": direct}
+        await command(TODAY, BACK_UP)
+        await command(TODAY, "audit ../backup")
 
 
 async def sell_throughout(upgrade, load):
@@ -112,6 +116,8 @@ async def sell_throughout(upgrade, load):
         async with load.running():
             await load.goes_on()
             await command(release, "bill -k shop")  # leaves a cache of the release
+            await command(release, BACK_UP)
+            await command(TODAY, BACK_UP)
             await asyncio.to_thread(upgrade.replace_code)
             await load.goes_on()
             await old.aclose()

@@ -58,8 +58,11 @@ def test_old_payments_are_not_repeated_and_the_backup_continues():
 
 def test_the_operators_in_office_upgrade_the_rules():
     with running_node() as auditor:
+        run("backup", "backup", "-k", "auditor")
+        assert "an issuer or a ceiling" not in str(run("status")["problems"])
         assert run("rules", "upgrade", "approvals.txt", "--profile", "b")["approved"] == 1
         assert run("rules", "upgrade", "approvals.txt")["version"] == 5
+        assert "an issuer or a ceiling" in str(run("status")["problems"])
         assert auditor.accounts.balance("bob.usd") == BOBS_BALANCE
         run("backup", "backup", "-k", "auditor")
     run("audit", "backup")

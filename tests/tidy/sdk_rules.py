@@ -54,6 +54,7 @@ EXCEPTIONS: Final = {
         "the gateway and `refund --call` see the same call",
     ),
     "renewals.expiries": ("monitoring/*", "`status` and the gateway announce the same renewals"),
+    "renewals.old_rules": ("runtime/components routes", "the applications need the same rules"),
     "renewals.mandates": ("calls/mandates hub/joining", "recognizes what `mandate renew` did"),
     "tallystick_ledger.proofs.consistency": ("http/customer", "serves what `verify` asks for"),
     "reading.price_comparison.WITHDRAWN": ("selling/*", "no model may have this reserved name"),

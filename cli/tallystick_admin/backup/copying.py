@@ -127,7 +127,7 @@ def back_up(
 
 
 def _raise_if_rules_unknown(client: Client) -> None:
-    """Asks all nodes, because a single node's block must not end the backup for good."""
+    """Asks all nodes, because a single node's block must not stop the backup permanently."""
     if (version := client.rules().version) > rules.NEWEST:
         raise LaterFormatError(rules.describe_unknown(version))
 

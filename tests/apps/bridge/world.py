@@ -41,9 +41,7 @@ _NUMBERS = count(1)
 
 
 def make_ledger(home: Path, name: str, nodes: int, **terms: Any) -> ClusterLayout:
-    return make_cluster(
-        home / name, nodes, GenesisParameters(f"{name}.example", rules_version=3, **terms)
-    )
+    return make_cluster(home / name, nodes, GenesisParameters(f"{name}.example", **terms))
 
 
 @dataclass

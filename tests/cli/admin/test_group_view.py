@@ -120,7 +120,7 @@ def test_a_replaced_key_outdates_the_backup_and_leaves_the_profile_movable(found
     assert not is_outdated()
 
 
-def test_rules_ceilings_and_issuers_outdate_the_backup(founders):
+def test_ceilings_and_issuers_outdate_the_backup(founders):
     def outdates(parties, line):
         founders.run("b", "backup backup -k auditor")
         for party in parties:
@@ -130,7 +130,6 @@ def test_rules_ceilings_and_issuers_outdate_the_backup(founders):
     founders.run("b", "key add auditor --scope audit")
     founders.sign_all("c")
     founders.run("c", "principal new bank heir")
-    assert outdates("bc", "rules upgrade ../approvals.txt")
     assert not outdates("c", "unit new USD --issuer bank")
     assert outdates("bc", "unit ceiling 5 USD")
     assert outdates("c", "unit allow-replacement USD -k bank")

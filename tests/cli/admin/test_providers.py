@@ -300,16 +300,13 @@ def replace_key(founders: Founders, party: str) -> str:
     return f"provider approve-key ../{party}/{made['file']} {made['fingerprint']}"
 
 
-def test_what_a_stolen_key_has_proposed_is_pointed_out(founders):
+def test_what_a_stolen_key_has_proposed_is_pointed_out_and_voided(founders):
     founders.run("b", "rules quorum 1")
     approve = replace_key(founders, "b")
     for party in "ac":
         founders.run(party, approve)
         assert "set the quorum to 1 operator" in founders.stderr
-    (warning,) = founders.run("a", "proposal list")["warnings"]
-    assert "a former key may have signed it" in warning
-    founders.sign_all("a")
-    assert warning in founders.stderr
+    assert founders.run("a", "proposal list")["orders"] == []
 
 
 def test_a_key_that_is_added_during_a_removal_is_not_overlooked(founders, monkeypatch):
@@ -375,13 +372,7 @@ def test_proposals_can_be_made_with_only_the_ledgers_id(founders):
     assert "none is spare" in founders.stderr
 
 
-def upgrade_rules(founders):
-    for party in "ac":
-        founders.run(party, "rules upgrade ../approvals.txt")
-
-
 def test_replacing_several_keys_completes_and_voids_their_signatures(founders):
-    upgrade_rules(founders)
     for name in ("spare-1", "spare-2"):
         founders.run("b", f"key add {name} --scope operate")
         founders.sign_all("a")
@@ -401,8 +392,7 @@ def test_the_list_warns_until_each_unit_that_takes_a_ceiling_has_one(founders):
     founders.run("a", "principal new bank")
     for options in ("USD", "IOU --settled-in USD"):
         founders.run("a", f"unit new {options} --issuer bank")
-    assert "upgrade the rules" in warnings()[0]
-    upgrade_rules(founders)
+    assert "unit ceiling" in warnings()[0]
     for party in "ac":
         founders.run(party, "unit ceiling 0 USD")
     founders.run("a", "unit allow-replacement USD")

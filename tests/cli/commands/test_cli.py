@@ -547,7 +547,7 @@ def test_key_new_and_genesis_new_work_in_an_empty_directory(run: Run) -> None:
     made = run("genesis", "new", "genesis.bin", *arguments, "--json").json
     assert made["operators"] == [shown["public_key"]]
     assert run("genesis", "show", "genesis.bin", "--json").json == made
-    assert made["rules_version"] == 3
+    assert made["rules_version"] == 5
     assert run("genesis", "policy", "genesis.bin").out.endswith("quorum nodes\n")
     assert run("genesis", "policy", "genesis.bin", "--quorum", "2").exit_code == 2
     assert run("genesis", "new", "genesis.bin", *arguments).exit_code == 6

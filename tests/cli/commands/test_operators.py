@@ -81,6 +81,35 @@ def test_operators_approve_the_newest_rules_at_once(run: Run, cluster: FakeClust
         client.rules.approve(6)
 
 
+@pytest.mark.parametrize("cluster", [4], indirect=True)
+def test_status_lists_old_rules_once_all_nodes_support_the_newest(
+    run: Run, cluster: FakeCluster
+) -> None:
+    def names_the_command() -> bool:
+        return "`tallystick rules upgrade`" in str(run("status", "--json").json["problems"])
+
+    assert names_the_command()
+    cluster.nodes[2].newest_rules = 4
+    assert not names_the_command()
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+def test_a_replaced_keys_signature_is_pointed_out_on_old_rules(run: Run) -> None:
+    run("rules", "quorum", "1", "-k", "third")
+    run("key", "add", "spare", "--scope", "operate", "-k", "third")
+    run(
+        "proposal",
+        "sign",
+        str(max(x["number"] for x in run("proposal", "list", "--json").json["orders"])),
+    )
+    assert "stays open" in run("key", "revoke", "third").err
+    run("key", "revoke", "third", "-k", "second")
+    (warning,) = run("proposal", "list", "--json").json["warnings"]
+    assert "a former key may have signed it" in warning
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("cluster", [3], indirect=True)
 def test_an_interrupted_upgrade_goes_on_with_the_same_file(run: Run, cluster: FakeCluster) -> None:

@@ -37,9 +37,14 @@ def test_a_genesis(run, line):
 )
 def test_a_backup(run, cluster, line, is_upgraded):
     Backup.create(Path("saved"), cluster.genesis)
-    if is_upgraded:
-        manifest = Path("saved", CONTENTS_FILE)
-        manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"rules_version": 6}))
-    else:
+    manifest = Path("saved", CONTENTS_FILE)
+    manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"rules_version": 6}))
+    if not is_upgraded:
         with_rules_6(Path("saved/genesis.bin"))
     assert_names_the_version(run(*line.split()))
+
+
+def test_a_flipped_bit_in_the_genesis_alone_is_damage(run, cluster):
+    Backup.create(Path("saved"), cluster.genesis)
+    with_rules_6(Path("saved/genesis.bin"))
+    assert "--repair" in run("backup", "saved").err

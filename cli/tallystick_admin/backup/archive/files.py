@@ -44,7 +44,7 @@ from tallystick_admin.backup.archive import log_files
 from tallystick_admin.backup.archive.log_files import JoinedFiles, LogFileEntry, LogFileError
 from tallystick_admin.backup.audit.replay import AuditError, FileBlocks
 from tallystick_ledger import rules
-from tallystick_ledger.errors import LedgerError, UnknownRulesError
+from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import (
@@ -211,6 +211,16 @@ class Manifest:
             raise BackupError(f"{CONTENTS_FILE} is corrupt: {error}") from error
 
 
+def require_known_format(manifest: bytes | None) -> None:
+    """Raises `LaterFormatError` for a later release's manifest. Its genesis may seem corrupt."""
+    try:
+        Manifest.decode(manifest or b"")
+    except LaterFormatError:
+        raise
+    except BackupError:
+        return
+
+
 class Backup:
     """An existing backup in `storage`, with its manifest in `contents`.
 
@@ -230,9 +240,8 @@ class Backup:
         self._copies: DirectoryStorage | None = None
         try:
             self.genesis = Genesis.decode(self._read(GENESIS_FILE))
-        except UnknownRulesError as error:
-            raise LaterFormatError(str(error)) from error
         except LedgerError as error:
+            require_known_format(self.storage.read(CONTENTS_FILE))
             raise BackupError(f"{GENESIS_FILE} is corrupt: {error}") from error
         self.contents = Manifest.decode(self._read(CONTENTS_FILE))
 

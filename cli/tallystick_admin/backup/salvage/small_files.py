@@ -5,7 +5,12 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import reduce
 
-from tallystick_admin.backup.archive.files import BackupError, Manifest, parse_decisions
+from tallystick_admin.backup.archive.files import (
+    BackupError,
+    Manifest,
+    parse_decisions,
+    require_known_format,
+)
 from tallystick_admin.backup.archive.used_decisions import RESTORED_NODES_FILE
 from tallystick_admin.backup.salvage.surviving_files import SurvivingFiles
 from tallystick_ledger.config.text_files import decode_text
@@ -46,6 +51,7 @@ def recover_genesis(files: SurvivingFiles, given: Genesis | None) -> Genesis:
         candidates.append(Genesis.decode(original.read(GENESIS_FILE) or b""))
     candidates += [given] if given else []
     if not candidates:
+        require_known_format(original.read(CONTENTS_FILE))
         raise BackupError(
             f"{GENESIS_FILE} is missing or corrupt. Pass the one in a key backup with --genesis"
         )
