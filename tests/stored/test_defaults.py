@@ -22,6 +22,7 @@ from tallystick import Client, LimitExceeded
 pytestmark = pytest.mark.cluster
 MODEL_PORT, GATEWAY_URL = 28501, "http://127.0.0.1:28502/v1"
 MONTH = "2026-12"
+UPGRADE = "tallystick rules upgrade"
 HOUR_NS = 3600 * 10**9
 
 
@@ -165,3 +166,24 @@ def test_the_shop_is_restored_from_its_backup(stored, tmp_path, monkeypatch):
     check_bills(stored)
     check_open_business(stored)
     check_wires(stored)
+
+
+def output(line):
+    """Runs a command as a process, because it needs the shop's earlier boot clock too."""
+    program, *words = line.split()
+    done = subprocess.run([TODAY.binaries / program, *words], capture_output=True, check=False)
+    return done.returncode, " ".join(done.stdout.decode().split())
+
+
+def test_the_old_rules_are_listed_until_the_printed_command_upgrades_them(shop):
+    assert json.loads(output("tallystick rules show --json")[1])["version"] == 3
+    code, said = output("tallystick status --check")
+    assert (code, f"`{UPGRADE}`" in said) == (1, True)
+    eventually(lambda: UPGRADE in output("tallystick gateway status")[1])
+
+    assert output(UPGRADE)[0] == 0
+    assert json.loads(output("tallystick rules show --json")[1])["version"] == 5
+    assert UPGRADE not in output("tallystick status --check")[1]
+    eventually(lambda: UPGRADE not in output("tallystick gateway status")[1])
+    check_bills(shop, "--rebuild")
+    assert shop.call("cleo").status_code == 200

@@ -144,10 +144,10 @@ class Holds(Resource):
             terms: The rate card, model, tiers and regions that price the hold. With a quote, use
                 `quote.terms(model)`. None creates a flat hold, where the payee states amounts.
             quote: The quote that `terms` refers to. The ledger needs it on first use.
-            mandate: Lets the payee sign instead of the payer. Requires `terms` and rules version 3.
+            mandate: Lets the payee sign instead of the payer. Requires `terms`.
                 The hold must expire within an hour, and no later than the mandate.
             destination: The account on another ledger that the payee must pay. Requires a flat hold
-                without `sizing`, and rules version 3. The hold is never extended or auto-closed.
+                without `sizing`. The hold is never extended or auto-closed.
             note_id: A callback that receives the hold's ID before anything is sent, for journaling.
                 A second call means that the previous hold was not created. It must return quickly
                 and must not use the client: it runs on the event loop, also with a blocking client.
@@ -554,8 +554,7 @@ class Holds(Resource):
     ) -> Receipt:
         """Closes a hold and returns the uncaptured funds to the payer, as the payee.
 
-        `reason` is a `ReturnReason` or any number up to 65,535. A nonzero reason requires rules
-        version 3.
+        `reason` is a `ReturnReason` or any number up to 65,535.
 
         Raises:
             HoldNotFound: The hold is not the signer's, or was closed some time ago.

@@ -22,6 +22,6 @@ def rules_version_2(monkeypatch):
 
 async def test_the_refusal_names_the_upgrade(at):
     with pytest.raises(ConfigurationError) as refused:
-        async with Gateway.open(Settings.load(at.root / "hub/gateway")):
+        async with Gateway(Settings.load(at.root / "hub/gateway")):
             pass
     assert "`tallystick rules upgrade`" in refused.value.advice
