@@ -6,8 +6,6 @@ from tests.simulator.scenes.watching import watches_span_restores
 from tests.simulator.trouble import profile_of
 from tests.simulator.watchers import WatchedTrouble
 
-from tallystick_node.clients.changes_service import ChangesService
-
 pytestmark = pytest.mark.extended
 
 
@@ -26,6 +24,5 @@ def test_further_seeds(seed):
 
 
 @pytest.mark.parametrize("rtt_ms", [0, 300])
-def test_mirrors_equal_the_log_of_nodes_without_the_changes_service(rtt_ms, monkeypatch):
-    monkeypatch.setattr(ChangesService, "methods", lambda _: {})
+def test_watches_span_restores(rtt_ms):
     play(watches_span_restores, rtt_ms=rtt_ms)
