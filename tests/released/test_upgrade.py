@@ -55,6 +55,6 @@ def test_an_api_key_of_the_release_pays_the_same_after_the_upgrade(release, tmp_
         before = paid_call(old)
     with running_dev(TODAY.binaries, tmp_path) as new:
         after = paid_call(new | {"api_key": old["api_key"]})
-        assert run("rules", "show", "--profile", new["profile"])["version"] == NEWEST
+        assert run("rules", "show", "--profile", tmp_path / "dev")["version"] == NEWEST
     assert after["usage"]["cost"] == before["usage"]["cost"]
     assert after["tallystick"]["receipt"] > before["tallystick"]["receipt"]

@@ -1,6 +1,7 @@
 """A default shop that 0.12.0 left in mid-business finishes that business, also after a restore."""
 
 import json
+import re
 import shutil
 import subprocess
 import time
@@ -10,7 +11,9 @@ from subprocess import PIPE
 
 import httpx
 import pytest
+from tests.apps.console.browsing import Visitor
 from tests.apps.console.conftest import eventually
+from tests.apps.gateway.monitoring.cures import cured
 from tests.campaign.operator_actions import CommandError, run
 from tests.cluster.shop_guide import model_server, running_shop
 from tests.earlier_clock import earlier_clock
@@ -18,6 +21,7 @@ from tests.released.programs import TODAY
 from tests.stored.unpacking import unpack
 
 from tallystick import Client, LimitExceeded
+from tallystick_gateway.problems.seller_problems import ProblemKind
 
 pytestmark = pytest.mark.cluster
 MODEL_PORT, GATEWAY_URL = 28501, "http://127.0.0.1:28502/v1"
@@ -175,15 +179,20 @@ def output(line):
     return done.returncode, " ".join(done.stdout.decode().split())
 
 
+def sellers_first_page():
+    link = re.search(r"http\S+#\w+", output("tallystick console link seller")[1])[0]
+    return Visitor(GATEWAY_URL.removesuffix("/v1"), link).get("/overview").text
+
+
 def test_the_old_rules_are_listed_until_the_printed_command_upgrades_them(shop):
     assert json.loads(output("tallystick rules show --json")[1])["version"] == 3
     code, said = output("tallystick status --check")
     assert (code, f"`{UPGRADE}`" in said) == (1, True)
-    eventually(lambda: UPGRADE in output("tallystick gateway status")[1])
-
-    assert output(UPGRADE)[0] == 0
+    with cured(shop.home / "shop/gateway", ProblemKind.OLD_RULES) as problem:
+        assert UPGRADE in output("tallystick gateway status")[1]
+        assert UPGRADE in sellers_first_page()
+        assert output(problem.command)[0] == 0
     assert json.loads(output("tallystick rules show --json")[1])["version"] == 5
     assert UPGRADE not in output("tallystick status --check")[1]
-    eventually(lambda: UPGRADE not in output("tallystick gateway status")[1])
     check_bills(shop, "--rebuild")
     assert shop.call("cleo").status_code == 200
