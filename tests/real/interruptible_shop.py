@@ -26,6 +26,9 @@ _PRICES = {
     OLLAMA: {"input": "10", "output": "0.001"},
     LLAMA: {"input": "10", "cache_read": "1", "output": "0.001"},
 }
+# Models with a vendor's prices, in which output matters too.
+USUAL_PRICES, WITH_CACHE_PRICE = "usual prices", "cache price"
+_USUAL = {"input": "3", "output": "15"}
 _TOKENIZER = "HuggingFaceTB/SmolLM2-135M-Instruct"
 _WAITING_CALLS = 30
 
@@ -58,6 +61,9 @@ class InterruptibleShop:
             for tokenizer in (None, _TOKENIZER):
                 name = model_of(server, has_tokenizer=bool(tokenizer))
                 routes[name] = Route(**route, max_output=CAP, tokenizer=tokenizer)
+            for name, more in ((USUAL_PRICES, {}), (WITH_CACHE_PRICE, {"cache_read": "0.3"})):
+                priced = route | {"prices": _USUAL | more}
+                routes[f"{server}, {name}"] = Route(**priced, max_output=CAP)
         seller = Signer(processes.SHOP, processes.whose(home, "shop"))
         buyer = Signer(processes.ACME, processes.whose(home, "acme"))
         with Client.from_profile(home) as client:

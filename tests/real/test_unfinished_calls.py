@@ -7,6 +7,7 @@ Each row makes a call twice, once to its end and once cut short. The rows cover 
 import itertools
 import signal
 import string
+import time
 from contextlib import ExitStack, suppress
 
 import httpx
@@ -19,6 +20,8 @@ from tests.real.interruptible_shop import (
     LLAMA,
     OLLAMA,
     OUTPUT_MODULUS,
+    USUAL_PRICES,
+    WITH_CACHE_PRICE,
     InterruptibleShop,
     model_of,
 )
@@ -137,3 +140,80 @@ def test_an_unfinished_call_costs_no_more(shop, server, api, prompt, load, token
     assert unfinished <= finished
     if (load, end) == (IDLE, LEAVES):  # the server could count the prompt
         assert unfinished >= finished * 0.7
+
+
+def turns_of(*texts):
+    roles = itertools.cycle(("user", "assistant"))
+    return [{"role": role, "content": text} for role, text in zip(roles, texts, strict=False)]
+
+
+DOCUMENT = [*turns_of(" ".join(SENTENCES) * 200, "I have read it."), STORY]
+PADDED = [*turns_of(*["Yes." + " " * 200] * 40), STORY]
+DIGITS = turns_of("1234567890" * 30 + STORY["content"])
+LONG_DIGITS = turns_of("9876543210" * 160)
+REPETITION = [*DOCUMENT[:2], *turns_of("Continue: " + "a " * 60)]
+QUEUED, TIMES_OUT = "leaves before any output", "three timeouts"
+
+
+def give_up(shop, body, attempts):
+    """Leaves each attempt before any output, and returns the highest charge."""
+    charges = []
+    for _ in range(attempts):
+        with (
+            calls.connect(shop.gateway.url, shop.gateway.api_key) as client,
+            pytest.raises(httpx.ReadTimeout),
+            client.stream("POST", CHAT, json=body, timeout=0.5) as response,
+        ):
+            response.read()
+        charges.append(shop.gateway.take_charge())
+    return max(charges)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("server", "prices", "messages", "load", "end"),
+    [
+        pytest.param(OLLAMA, USUAL_PRICES, DOCUMENT, IDLE, LEAVES, id="document"),
+        pytest.param(OLLAMA, USUAL_PRICES, DOCUMENT, BUSY, LEAVES, id="document, busy"),
+        pytest.param(OLLAMA, USUAL_PRICES, DOCUMENT, BUSY, QUEUED, id="document, queued"),
+        pytest.param(OLLAMA, USUAL_PRICES, PADDED, BUSY, QUEUED, id="padded, queued"),
+        pytest.param(OLLAMA, USUAL_PRICES, DOCUMENT, IDLE, SERVER_STOPS, id="document, stopped"),
+        pytest.param(OLLAMA, USUAL_PRICES, DOCUMENT, IDLE, TIMES_OUT, id="Ollama, timeouts"),
+        pytest.param(LLAMA, USUAL_PRICES, [STORY], IDLE, TIMES_OUT, id="llama.cpp, timeouts"),
+        pytest.param(LLAMA, USUAL_PRICES, [STORY], BUSY, LEAVES, id="llama.cpp, busy"),
+        pytest.param(LLAMA, USUAL_PRICES, LONG_DIGITS, IDLE, QUEUED, id="llama.cpp, prefill"),
+        pytest.param(LLAMA, WITH_CACHE_PRICE, DIGITS, IDLE, LEAVES, id="llama.cpp, digits"),
+    ],
+)
+def test_nor_does_it_if_output_is_expensive(shop, server, prices, messages, load, end):
+    shop.start(server)
+    shop.start(GATEWAY)
+    body = {"model": f"{server}, {prices}", "messages": messages, "temperature": 0}
+    body |= {"max_tokens": 200, "stream": end != TIMES_OUT, "ignore_eos": server == LLAMA}
+    if end in {QUEUED, TIMES_OUT}:
+        with shop.busy(server, OTHER_CUSTOMERS) if load == BUSY else ExitStack():
+            time.sleep(load == BUSY)  # for the other calls to take the slot
+            unfinished = give_up(shop, body, 3 if end == TIMES_OUT else 1)
+        assert unfinished == 0
+    else:
+        unfinished = cut_short(shop, server, CHAT, body, load, end)
+        assert unfinished > 0
+    shop.start(server)
+    finished = finish(shop, CHAT, body)
+    print(f"\nfinished {finished:,}, unfinished {unfinished:,}")
+    assert unfinished <= finished
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_a_repetition_does_not_pay_for_a_dropped_document(shop, is_stream):
+    shop.start(OLLAMA)
+    shop.start(GATEWAY)
+    body = {"model": f"{OLLAMA}, {USUAL_PRICES}", "messages": REPETITION, "temperature": 0}
+    # Ollama gives up after the 31st equal token, so this call has one token less.
+    finished = finish(shop, CHAT, body | {"max_tokens": 30}) + 15_000
+    fields = body | {"max_tokens": 200, "stream": is_stream}
+    assert "estimated" in calls.post(shop.gateway.url, CHAT, fields, shop.gateway.api_key).text
+    unfinished = shop.gateway.take_charge()
+    print(f"\nfinished {finished:,}, unfinished {unfinished:,}")
+    assert 0 < unfinished <= finished

@@ -9,13 +9,20 @@ competitors lose, nor end streaming at theirs.
 
 import asyncio
 from collections import defaultdict
+from dataclasses import dataclass
 
-from cachetools import LRUCache
+from cachetools import FIFOCache
 
 from tallystick import AccountId, PrincipalId
 from tallystick_gateway import limits
 
 Parties = tuple[PrincipalId, AccountId]  # a customer, and the account that it pays
+
+
+@dataclass(slots=True)
+class _Sum:
+    amount: int = 0
+    saved_at: float = 0.0  # the loop time from which a positive amount falls
 
 
 class Savings:
@@ -26,23 +33,30 @@ class Savings:
     """
 
     def __init__(self) -> None:
-        self._sums = LRUCache[Parties, tuple[int, float]](limits.MAX_SAVINGS)  # with loop times
+        self._sums = FIFOCache[Parties, _Sum](limits.MAX_SAVINGS)
         self._allowances = defaultdict[AccountId, int](int)
 
     def raise_allowance(self, payee: AccountId, allowance: int) -> None:
         self._allowances[payee] = max(self._allowances[payee], allowance)
 
     def add(self, parties: Parties, *, saved: int, paid: int) -> None:
-        now = asyncio.get_running_loop().time()
-        total = self._sum(parties, now) + saved - paid * limits.ALLOWANCE_PERCENT // 100
-        self._sums[parties] = total, now
+        try:
+            total = self._sums[parties]
+        except KeyError:
+            total = self._sums[parties] = _Sum()
+        if saved or total.amount > 0:
+            now = asyncio.get_running_loop().time()
+            total.amount, total.saved_at = self._amount(total, parties[1], now), now
+        total.amount += saved - paid * limits.ALLOWANCE_PERCENT // 100
 
     def exceed_allowance(self, parties: Parties) -> bool:
-        return self._sum(parties, asyncio.get_running_loop().time()) > self._allowances[parties[1]]
+        total, payee = self._sums.get(parties, _Sum()), parties[1]
+        now = asyncio.get_running_loop().time()
+        return self._amount(total, payee, now) > self._allowances[payee]
 
-    def _sum(self, parties: Parties, now: float) -> int:
-        total, since = self._sums.get(parties, (0, now))
-        if total <= 0:
-            return total
-        elapsed_ms, period_ms = int((now - since) * 1_000), limits.ALLOWANCE_PERIOD_S * 1_000
-        return max(0, total - self._allowances[parties[1]] * elapsed_ms // period_ms)
+    def _amount(self, total: _Sum, payee: AccountId, now: float) -> int:
+        if total.amount <= 0:
+            return total.amount
+        elapsed_ms = int((now - total.saved_at) * 1_000)
+        expired = self._allowances[payee] * elapsed_ms // (limits.ALLOWANCE_PERIOD_S * 1_000)
+        return max(0, total.amount - expired)
