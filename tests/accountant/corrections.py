@@ -71,7 +71,7 @@ def reprice(market, call):
         return
     usage = {"output": market.rng.randrange(1, 10**5)}
     excess = payment.left - price(usage, call.prices)
-    line = f"reprice {payment.number} --usage {usage_text(usage)} --yes"
+    line = f"reprice {payment.number} --usage {usage_text(usage)}"
     ran = market.profile.run(line, call.seller)
     if call.model == "timed" and is_morning(payment.at_ns) != is_morning(call.started_ns):
         assert ran.exit_code, f"repriced at another hour's price: {ran}"
@@ -110,5 +110,5 @@ def reprice_call(market, call):
         usage = market.rng.choice(
             (part_of(call.usage, 2, 3), {"output": call.usage["output"] // 9})
         )
-        line = f"reprice {_payment(market, call).number} --call --usage {usage_text(usage)} --yes"
+        line = f"reprice {_payment(market, call).number} --call --usage {usage_text(usage)}"
         _correct_call(market, call, line, price(usage, call.prices))

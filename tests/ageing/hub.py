@@ -95,7 +95,7 @@ class Hub:
         command(f"gateway join lab --hub shop {joined} -k lab")
         command("gateway add-provider lab.provider.json")
         self.float_account = self._ledger.json("top-up init --daily '500 USD' -k float")["account"]
-        command(f"issue {self.float_account} '5000 USD' -k treasury --yes")
+        command(f"issue {self.float_account} '5000 USD' -k treasury")
 
     def _add_customers(self) -> None:
         ledger = self._ledger
@@ -103,7 +103,7 @@ class Hub:
             ledger.open_account(name, funds=100 * USD)
         ledger.command(f"zone make {ZONE} --from 2020-01-01 --until {self.zone_end} -o zone.json")
         ledger.command("zone publish zone.json")
-        mandate = ledger.json("mandate give globex.USD shop '50 USD' --days 399 -k globex --yes")
+        mandate = ledger.json("mandate give globex.USD shop '50 USD' --days 399 -k globex")
         self.mandate = mandate["mandate"]
         for name, options in {
             "acme": f"--account acme.USD --daily '5 USD' --zone {ZONE} -k acme",

@@ -60,7 +60,7 @@ class Renewals:
             self._renew([x for x in self._expiring if x.ends - self._notice == day])
 
     def drain_float(self) -> None:
-        amount, account = "'4700 USD' --yes", self._hub.float_account
+        amount, account = "'4700 USD'", self._hub.float_account
         self._ledger.command(f"transfer {account} treasury.USD {amount} -k float")
         refill = f"issue {account} {amount} -k treasury"
         self._renew([self._renewed_by(refill, 0, "balance", "float")])

@@ -263,4 +263,4 @@ class Traffic:
         cited = self._capture(self._reserve(terms=CardTerms(self.card, self._model)))
         clock.jump(2 * 3_600)
         self._client.payments.transfer(*_PARTIES, self._amount(), signer=self._keys["buyer.spend"])
-        self._ledger.command(f"reprice {cited} --usage input=50 -k seller --yes")
+        self._ledger.command(f"reprice {cited} --usage input=50 -k seller")

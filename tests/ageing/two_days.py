@@ -67,7 +67,7 @@ class Run:
         ledger.command(f"dispute open {disputed.sequence} 0.00000005 USD --days 0.5 -k acme")
         ledger.client.disputes.answer(disputed.sequence, 30, signer=ledger.keys["shop"])
         assert self._balance() == before + 7 + 30
-        ledger.command(f"reprice {self.repriced} --usage input=50 -k seller --yes")
+        ledger.command(f"reprice {self.repriced} --usage input=50 -k seller")
         assert self._balance("buyer") == 10_000 * USD - 50 * self.price
 
     def check_outage(self) -> None:

@@ -8,20 +8,13 @@ from tallystick.texts.amounts import format_amount
 _FULL_WIDTH = {code: code + 0xFEE0 for code in range(0x21, 0x7F)} | {0x20: 0x3000}
 
 
-def spelled(
-    rng: random.Random, steps: int, symbol: str, exponent: int, *, has_unit: bool = False
-) -> list[str]:
-    """Returns the words of an amount in one of its unambiguous spellings.
-
-    With `has_unit`, the unit is included.
-    """
+def spelled(rng: random.Random, steps: int, symbol: str, exponent: int) -> list[str]:
+    """Returns the words of an amount in one of its unambiguous spellings."""
     exact = format_amount(steps, symbol, exponent)
     number = exact.removesuffix(f" {symbol}")
     whole, _, fraction = number.partition(".")
     grouped = f"{int(whole):,}"
     ways = [[number, symbol], [exact], [symbol, number], [exact.translate(_FULL_WIDTH)]]
-    if not has_unit:
-        ways.append([str(steps)])
     if re.fullmatch("[A-Z][A-Z0-9._-]*", symbol) and not re.fullmatch("E[0-9-]*", symbol):
         ways.append([number + symbol])
     if fraction and (len(fraction) != 3 or len(whole) > 3 or whole == "0"):

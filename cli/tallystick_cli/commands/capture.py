@@ -16,7 +16,7 @@ from tallystick_cli.support.holds import (
     read_destinations,
     refetch_hold,
 )
-from tallystick_cli.support.options import AmountOptions, Options
+from tallystick_cli.support.options import Options
 from tallystick_cli.support.posted_records import try_read
 from tallystick_cli.support.price_options import (
     USED_OPTION,
@@ -61,7 +61,7 @@ _Reason = Annotated[
 
 @capture_app.command(cls=AmountCommand)
 def capture(
-    options: AmountOptions,
+    options: Options,
     hold: HoldArgument,
     amount: Annotated[
         list[str] | None,

@@ -34,7 +34,6 @@ from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
-    AmountOptions,
     JsonOption,
     Options,
     PaymentOptions,
@@ -146,7 +145,7 @@ def _opening_report(
 
 @app.command(cls=AmountCommand)
 def voucher(
-    options: AmountOptions,
+    options: Options,
     channel: _Channel,
     amount: AmountArgument,
     usage: Annotated[
@@ -167,7 +166,7 @@ def voucher(
     channel_id = _parse_channel_id(channel)
     with options.session() as opened:
         held = read_key_file(channel_key or _key_path(opened.directory, channel_id.hex()))
-        unit = _unit_from_label(held) or _channel_unit(opened, channel_id, amount)
+        unit = _unit_from_label(held) or _channel_unit(opened, channel_id)
         parsed = opened.parse_in_unit(amount, unit, "The channel is in")
         commitment = NO_COMMITMENT if usage is None else commitment_to(_read(usage))
         signed = Voucher.sign(
@@ -233,11 +232,11 @@ def redeem(
 
 
 @app.command("top-up", cls=AmountCommand)
-def top_up(options: AmountOptions, channel: _Channel, amount: AmountArgument) -> None:
+def top_up(options: Options, channel: _Channel, amount: AmountArgument) -> None:
     """Add AMOUNT to a channel's deposit. Requires the payer's key."""
     channel_id = _parse_channel_id(channel)
     with options.session(sends=True, owner=_party_matcher(channel_id, of_payer=True)) as opened:
-        unit = _channel_unit(opened, channel_id, amount)
+        unit = _channel_unit(opened, channel_id)
         parsed = opened.parse_in_unit(amount, unit, "The channel is in")
         receipt = opened.client.channels.top_up(channel_id, parsed.steps)
         steps = amount_posted(opened.client, receipt, parsed.steps)
@@ -359,11 +358,11 @@ def _unit_from_label(held: KeyFile) -> UnitId | None:
     return UnitId(bytes.fromhex(found[1])) if found else None
 
 
-def _channel_unit(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitId | None:
-    """Looks up the channel's unit, or returns None if no local key can read the channel.
+def _channel_unit(opened: Session, channel: ChannelId) -> UnitId:
+    """Looks up the channel's unit.
 
     Raises:
-        InvalidArgument: The unit is unknown and the amount is not in minor units.
+        InvalidArgument: No local key can read the channel.
     """
     signer = try_read(lambda: find_signer(opened, _party_matcher(channel)), None)
     if signer is not None:
@@ -372,12 +371,10 @@ def _channel_unit(opened: Session, channel: ChannelId, words: Sequence[str]) -> 
         for found in opened.client.accounts.get_many(accounts, signer=signer):
             if found is not None:
                 return found.unit
-    if not "".join(words).isdecimal():
-        raise InvalidArgument(
-            f"Cannot determine the unit of channel {channel.hex()}.",
-            advice="Check -k and that a node is reachable, or give the amount in minor units.",
-        )
-    return None
+    raise InvalidArgument(
+        f"Cannot determine the unit of channel {channel.hex()}.",
+        advice="Check -k, and that a node is reachable.",
+    )
 
 
 def _party_matcher(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:

@@ -9,7 +9,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.ids import parse_id
-from tallystick_cli.support.options import AmountOptions, Options
+from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import (
     CommandFailed,
     Table,
@@ -69,7 +69,7 @@ def list_claims(
 
 @app.command(cls=AmountCommand)
 def pay(
-    options: AmountOptions,
+    options: Options,
     claim: _Claim,
     amount: Annotated[
         list[str] | None,

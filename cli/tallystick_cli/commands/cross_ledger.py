@@ -170,7 +170,7 @@ def _parse_amounts(
     if amount.symbol not in units:
         raise InvalidArgument(
             f"The payee's account is in {payee.symbol}, but the amount has "
-            f"{amount.symbol or 'no unit, and the two ledgers may use different minor units'}.",
+            f"{amount.symbol or 'no unit'}.",
             advice=f"Give the amount in {' or '.join(units)}.",
         )
     return amount, None if at_most is None else opened.amount([at_most], account).steps

@@ -27,7 +27,6 @@ from tallystick_cli.support.ids import parse_id
 from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
-    AmountOptions,
     Options,
     PaymentOptions,
 )
@@ -197,7 +196,7 @@ def _is_sponsor(grant: GrantId, opened: Session, signer: Signer) -> bool:
 
 @grant_app.command("renew")
 def renew(
-    options: AmountOptions,
+    options: Options,
     grant: _Grant,
     amount: Annotated[str, typer.Option(help="New total. Default: as before.")] = "",
     days: Annotated[

@@ -14,7 +14,7 @@ from tallystick_cli.support import keyring
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.formatting import counted, moment
 from tallystick_cli.support.key_limits import describe_units
-from tallystick_cli.support.options import AmountArgument, AmountOptions, Options
+from tallystick_cli.support.options import AmountArgument, Options
 from tallystick_cli.support.output import Table, json_fields
 from tallystick_cli.support.posted_records import read_back
 from tallystick_cli.support.session import Owns, Session
@@ -55,7 +55,7 @@ _Window = Annotated[str, typer.Option(help="Period of the limit: day, month or t
 
 @app.command("set", cls=AmountCommand)
 def set_(
-    options: AmountOptions,
+    options: Options,
     amount: AmountArgument,
     of_key: _KeyOf = "",
     of_account: _Account = "",

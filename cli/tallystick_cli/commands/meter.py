@@ -25,7 +25,6 @@ from tallystick_cli.support.mandate_choice import AUTO, choose_mandate
 from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
-    AmountOptions,
     Options,
     PaymentOptions,
     signed_report,
@@ -199,7 +198,7 @@ def _length_notes(opened: Session, charge: Meter) -> tuple[str, ...]:
 
 @mandate_app.command("give", cls=AmountCommand)
 def give(
-    options: AmountOptions,
+    options: Options,
     payer: Annotated[str, typer.Argument(help="Your account to be charged, by name or ID.")],
     payee: Annotated[
         str,
@@ -269,7 +268,7 @@ def _give(opened: Session, terms: Terms, days: float) -> Report:
 
 @mandate_app.command("renew")
 def renew(
-    options: AmountOptions,
+    options: Options,
     mandate: Annotated[str, typer.Argument(help="Mandate ID, as printed by `mandate list`.")],
     cap: Annotated[str, typer.Option(help="New total. Default: as before.", metavar="AMOUNT")] = "",
     days: Annotated[

@@ -17,8 +17,9 @@ from tallystick_cli.support.options import (
     MAX_DAYS,
     MAX_SECONDS,
     AmountArgument,
-    AmountOptions,
+    Options,
     PaymentOptions,
+    TransferOptions,
     posted_report,
 )
 from tallystick_cli.support.output import Report
@@ -44,7 +45,7 @@ _Payee = Annotated[
 _AmountUnlessFile = Annotated[
     list[str] | None,
     typer.Argument(
-        help="Amount with a unit, such as 12.50 USD, or a whole number of minor units.",
+        help="Amount with a unit, such as 12.50 USD.",
         metavar="AMOUNT",
     ),
 ]
@@ -112,7 +113,7 @@ def burn(
 
 @credit_app.command(cls=AmountCommand)
 def credit(
-    options: AmountOptions,
+    options: Options,
     account: Annotated[
         str,
         typer.Argument(
@@ -147,7 +148,7 @@ def credit(
 
 @transfer_app.command(cls=AmountCommand)
 def transfer(
-    options: PaymentOptions,
+    options: TransferOptions,
     payer: Annotated[str, typer.Argument(help="Your account to pay from, by name or ID.")],
     payee: _Payee = None,
     amount: _AmountUnlessFile = None,

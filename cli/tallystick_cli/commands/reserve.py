@@ -24,7 +24,7 @@ from tallystick_cli.support.mandate_choice import choose_mandate
 from tallystick_cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
-    AmountOptions,
+    Options,
     PaymentOptions,
     receipt_data,
 )
@@ -223,7 +223,7 @@ def _reserved_data(
 
 @extend_app.command(cls=AmountCommand)
 def extend(
-    options: AmountOptions,
+    options: Options,
     hold: HoldArgument,
     amount: Annotated[
         list[str] | None,

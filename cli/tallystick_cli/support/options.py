@@ -58,13 +58,8 @@ KeyOption: TypeAlias = Annotated[
         "account owner's key in keys/, or else the profile's key.",
     ),
 ]
-YesOption: TypeAlias = Annotated[
-    bool,
-    typer.Option(
-        "--yes",
-        "-y",
-        help="Skip confirmation prompts, such as the one for an amount without a unit.",
-    ),
+_YesOption: TypeAlias = Annotated[
+    bool, typer.Option("--yes", "-y", help="Pay without asking for confirmation.")
 ]
 _ReferenceOption: TypeAlias = Annotated[
     str,
@@ -85,11 +80,7 @@ JsonOption: TypeAlias = Annotated[
     bool, typer.Option("--json", help="Print the result as one JSON object.")
 ]
 AmountArgument: TypeAlias = Annotated[
-    list[str],
-    typer.Argument(
-        help="Amount with a unit, such as 12.50 USD, or a whole number of minor units.",
-        metavar="AMOUNT",
-    ),
+    list[str], typer.Argument(help="Amount with a unit, such as 12.50 USD.", metavar="AMOUNT")
 ]
 
 
@@ -140,18 +131,18 @@ class Options:
 
 
 @dataclass(frozen=True)
-class AmountOptions(Options):
-    yes: YesOption = False
-
-
-@dataclass(frozen=True)
-class PaymentOptions(AmountOptions):
+class PaymentOptions(Options):
     reference: _ReferenceOption = "0"
     idempotency_key: _IdempotencyKeyOption = None
 
     def __post_init__(self) -> None:
         """Refuses an invalid reference or key before the command connects or prompts."""
         resolve_reference(self.reference, self.idempotency_key)
+
+
+@dataclass(frozen=True)
+class TransferOptions(PaymentOptions):
+    yes: _YesOption = False
 
 
 @contextmanager

@@ -5,13 +5,12 @@ the principal that owns the object a command acts on.
 """
 
 import re
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
-from typing import Final, TextIO, TypeAlias
+from typing import Final, TypeAlias
 
 import typer
 
@@ -54,7 +53,7 @@ class UnitFormat:
 class Session:
     """A client together with the profile's address book and directory.
 
-    `asks` enables confirmation prompts, as for an amount without a unit.
+    `asks` enables confirmation prompts, as for a payment to another ledger.
     """
 
     client: Client
@@ -159,7 +158,7 @@ class Session:
     def parse_in_unit(self, words: Sequence[str], unit: UnitId | None, holder: str) -> ParsedAmount:
         """Parses an amount and checks that it is in `unit`, if the unit is known.
 
-        If `unit` is None, the amount must have a symbol or be in minor units. `holder` starts the
+        Only 0 and an amount in a unit without decimals may lack the symbol. `holder` starts the
         unit mismatch message, such as "The account shop holds".
 
         Raises:
@@ -170,14 +169,13 @@ class Session:
         text = _without_repeated_unit(words)
         if unit is None:
             self._find_units_in(text)
-        amount = parse_amount(text, self.book.exponents, example=example)
+        implied = example if measure is not None and measure.exponent == 0 else ""
+        amount = parse_amount(text, self.book.exponents, unit=implied, example=example)
         if amount.symbol and unit is not None and amount.symbol != self.book.symbol(unit):
             held = unit.hex() if measure is None else measure.symbol
             raise InvalidArgument(
                 f"{holder} {held}, not {amount.symbol}.", advice=f"Give the amount in {held}."
             )
-        if not amount.symbol and amount.steps and self.asks:
-            _confirm_minor_units(amount.steps, unit, measure)
         return amount
 
     def amount_with_unit(self, words: Sequence[str]) -> ParsedAmount:
@@ -391,31 +389,3 @@ def _without_repeated_unit(words: Sequence[str]) -> str:
 def _format_minor_units(steps: int, unit: UnitId | None) -> str:
     of_unit = "" if unit is None else f" of unit {unit.hex()}"
     return f"{steps} minor unit{'' if steps == 1 else 's'}{of_unit}"
-
-
-def _confirm_minor_units(steps: int, unit: UnitId | None, measure: UnitFormat | None) -> None:
-    """On a terminal, warns that an amount without a unit is in minor units, or asks for
-    confirmation.
-
-    Raises `typer.Abort` if the user declines.
-    """
-    is_read = _is_terminal(sys.stdout) or _is_terminal(sys.stderr)
-    if not is_read or (measure is not None and measure.exponent == 0):
-        return
-    if measure is None:
-        meaning = f"{_format_minor_units(steps, unit)}."
-    else:
-        symbol, exponent = measure.symbol, measure.exponent
-        whole = format_amount(steps * 10**exponent, symbol, exponent)
-        meaning = (
-            f"{steps} minor unit{'' if steps == 1 else 's'} = "
-            f"{format_amount(steps, symbol, exponent)}; for {whole} write {steps} {symbol}."
-        )
-    if _is_terminal(sys.stdin) and _is_terminal(sys.stdout):
-        typer.confirm(f"{meaning}\nContinue with {steps} minor units?", abort=True, err=True)
-    else:
-        typer.echo(for_terminal(meaning), err=True)
-
-
-def _is_terminal(stream: TextIO) -> bool:
-    return stream.isatty()

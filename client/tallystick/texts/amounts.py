@@ -1,8 +1,7 @@
 """Parses and formats amounts such as `12.50 USD`.
 
-An integer without a symbol is in minor units. A number with a symbol is in whole units, with at
-most the unit's number of decimals. A number with a point or comma needs a symbol, so that `12.00`
-is never mistaken for twelve billionths of a dollar.
+An amount is in whole units, with at most the unit's number of decimals. Any number but 0 needs a
+unit, because `12` could mean twelve dollars or twelve billionths of a dollar.
 
 Only unambiguous text is accepted. `12,50 USD`, `1,000,000 USD` and `1 000 USD` are valid, but
 `1,000 USD` is not. For a unit without decimals, a comma always separates thousands: `1,000 JPY`. A
@@ -40,7 +39,7 @@ _SAME_AS: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)} | {0x2
 
 @dataclass(frozen=True, slots=True)
 class ParsedAmount:
-    """An amount in minor units, with its unit's symbol (empty for a bare number)."""
+    """An amount in minor units, with its unit's symbol (empty for a bare 0)."""
 
     steps: int
     symbol: str = ""
@@ -61,14 +60,14 @@ def parse_amount(
     """Parses an amount such as `12.50 USD`, and rejects ambiguous input.
 
     Args:
-        text: A number with an optional symbol, such as `1500` or `12.50 USD`.
+        text: A number and a symbol, such as `12.50 USD`.
         exponents: The number of decimals of each known unit, by symbol.
-        unit: The unit of a number without a symbol. If empty, such a number is in minor units.
+        unit: The unit of a number without a symbol. If empty, such a number must be 0.
         example: The symbol to use in error advice.
 
     Raises:
-        InvalidArgument: The text is malformed or ambiguous, has an unknown unit, or has too many
-            decimals.
+        InvalidArgument: The text is malformed or ambiguous, has no unit or an unknown one, or has
+            too many decimals.
     """
     plain = " ".join(text.translate(_SAME_AS).split())
     shown = _quote(text)
@@ -98,7 +97,10 @@ def parse_amount(
             advice="Omit thousands separators, and use a point for decimals.",
         )
     (meaning,) = meanings
-    return _to_minor_units(meaning, meaning.symbol or unit, exponents, shown)
+    amount = _to_minor_units(meaning, meaning.symbol or unit, exponents, shown)
+    if amount.steps and not amount.symbol:
+        raise _missing_unit_error(amount.steps, example, exponents.get(example, 0))
+    return amount
 
 
 def symbols_in(text: str) -> list[str]:
@@ -212,6 +214,14 @@ def _reject_unsupported_notations(
         )
 
 
+def _missing_unit_error(number: int, symbol: str, exponent: int) -> InvalidArgument:
+    advice = f"Write {number} {symbol}"
+    if exponent:
+        minor = f"{number} minor unit{'' if number == 1 else 's'}"
+        advice += f", or {format_amount(number, symbol, exponent)} for {minor}"
+    return InvalidArgument(f"The amount {number} has no unit.", advice=f"{advice}.")
+
+
 def _invalid_amount_error(
     plain: str, shown: str, exponents: Mapping[str, int], example: str
 ) -> InvalidArgument:
@@ -226,13 +236,9 @@ def _invalid_amount_error(
         if _SYMBOL.fullmatch(each.symbol):
             return InvalidArgument(
                 f"The unit {each.symbol} is not in the address book.",
-                advice="Register it (tallystick unit new), add it (tallystick unit add), or give "
-                "the amount in minor units without a symbol.",
+                advice="Register it (tallystick unit new), or add it (tallystick unit add).",
             )
-    return InvalidArgument(
-        f"Invalid amount: {shown}.",
-        advice=f"Write 12.50 {example}, or an integer in minor units, such as 1250.",
-    )
+    return InvalidArgument(f"Invalid amount: {shown}.", advice=f"Write it as in 12.50 {example}.")
 
 
 def _quote(text: str) -> str:

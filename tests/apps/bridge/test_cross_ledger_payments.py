@@ -354,7 +354,7 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: TwoLedgers)
 def test_max_price_is_exact_to_the_minor_unit_in_any_notation() -> None:
     chance, command = random.Random(1), ("transfer", "alice.usd", PAYEE, 90, "CNY", "--dry-run")
     for steps in (PRICE, PRICE - 1) * 4:
-        typed = " ".join(spelled(chance, steps, "USD", 2, has_unit=True))
+        typed = " ".join(spelled(chance, steps, "USD", 2))
         tallystick(*command, "--at-most", typed, exit_code=int(steps < PRICE))
 
 

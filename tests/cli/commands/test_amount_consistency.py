@@ -8,6 +8,7 @@ import random
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -68,9 +69,9 @@ class CommandSession:
     def row(self, table: str, word: str) -> Any:
         return getattr(self.state, table)[bytes.fromhex(self.words[word])]
 
-    def do(self, line: str, steps: int, symbol: str, *, has_unit: bool = False) -> None:
+    def do(self, line: str, steps: int, symbol: str) -> None:
         """Runs a command line."""
-        amount = spelled(self.rng, steps, symbol, self.units[symbol], has_unit=has_unit)
+        amount = spelled(self.rng, steps, symbol, self.units[symbol])
         words = self.typed(line, amount, " ".join(amount))
         ran = self.run(*words)
         assert ran.exit_code == 0, (words, ran.err)
@@ -102,7 +103,7 @@ class Case:
         moves: See `value`.
         unit: Unit of the amount. Empty for the round's unit.
         most: The largest amount to try.
-        has_unit: Whether the amount must include its unit.
+        names_unit: Whether the amount selects the unit, so that any unit is valid.
         says_value: Whether the command prints the resulting value instead of the amount.
     """
 
@@ -111,7 +112,7 @@ class Case:
     moves: bool = False
     unit: str = ""
     most: Callable[[CommandSession], int] = lambda _: CHARGED
-    has_unit: bool = False
+    names_unit: bool = False
     says_value: bool = False
 
 
@@ -217,24 +218,26 @@ CASES = {
         most=lambda each: next(row.maximum_debit for row in each.state.admissions),
     ),
     "quote make": Case(
-        "quote make alice AMOUNT --price MODEL:METER=1 -k bob", signed(Quote, "cap"), has_unit=True
+        "quote make alice AMOUNT --price MODEL:METER=1 -k bob",
+        signed(Quote, "cap"),
+        names_unit=True,
     ),
     "quote make --price": Case(
         "quote make alice AMOUNT --price MODEL:METER='AMOUNT' -k bob",
         lambda each: Quote.from_hex(each.words["PRINTED"]).signed.lines[0].price,
-        has_unit=True,
+        names_unit=True,
     ),
     "quote exchange --rate": Case(
         "quote exchange stock shop AMOUNT --rate 'AMOUNT'=ONE-STEP -k bob",
         signed(ExchangeQuote, "give"),
         unit="TOK",
-        has_unit=True,
+        names_unit=True,
     ),
     "quote exchange": Case(
         "quote exchange stock shop AMOUNT --rate ONE-TOK=ONE-STEP -k bob",
         signed(ExchangeQuote, "cap"),
         unit="TOK",
-        has_unit=True,
+        names_unit=True,
     ),
     "exchange": Case(
         "exchange till purse AMOUNT --quote PRINTED -k alice",
@@ -245,7 +248,7 @@ CASES = {
     "unit ceiling": Case(
         "unit ceiling AMOUNT",
         lambda each: next(iter(each.state.unit_controls)).ceiling,
-        has_unit=True,
+        names_unit=True,
     ),
 }
 
@@ -264,6 +267,7 @@ def worlds(
         exponent = rng.randint(0, limits.MAX_UNIT_EXPONENT)
         units = {symbol: exponent, "TOK": 0, "IOU": exponent}
         world = CommandSession(run, cluster.ledger.state, tmp_path, rng, units)
+        written = partial(format_amount, symbol=symbol, exponent=exponent)
         for line in (
             "principal new alice",
             "principal new bob",
@@ -276,10 +280,10 @@ def worlds(
             "account open --unit TOK --name purse -k alice",
             f"account open --unit {symbol} --name shop -k bob",
             "account open --unit TOK --name stock -k bob",
-            f"issue till {PLENTY} -k alice",
-            f"issue stock {PLENTY} -k bob",
-            f"transfer till spare {CHARGED} -k alice",
-            f"transfer till shop {PLENTY // 2} -k alice",
+            f"issue till {written(PLENTY)} -k alice",
+            f"issue stock {format_amount(PLENTY, 'TOK', world.units['TOK'])} -k bob",
+            f"transfer till spare {written(CHARGED)} -k alice",
+            f"transfer till shop {written(PLENTY // 2)} -k alice",
         ):
             world.do(line, 1, symbol)
         one = format_amount(1, symbol, exponent)
@@ -323,7 +327,7 @@ def test_typed_printed_and_posted_amounts_agree(
         world.words["USED"] = f"{world.words['METER']}={steps}"
         refuses_other_units(world, name, case, symbol)
         before = case.value(world) if case.moves else 0
-        world.do(case.line, steps, symbol, has_unit=case.has_unit)
+        world.do(case.line, steps, symbol)
         after = case.value(world)
         assert abs(after - before) == steps, (name, case.line, world.out)
         said = format_amount(after if case.says_value else steps, symbol, world.units[symbol])
@@ -333,15 +337,15 @@ def test_typed_printed_and_posted_amounts_agree(
 
 
 def refuses_other_units(world: CommandSession, name: str, case: Case, symbol: str) -> None:
-    """Checks that amounts in the wrong unit, or with decimals but no unit, are rejected.
+    """Checks that amounts in the wrong unit, or without a unit, are rejected.
 
     An option inherits the unit of the main amount, so it may omit its own.
     """
     right = format_amount(1, symbol, world.units[symbol])
     other = next(each for each in world.units if each not in {symbol, "IOU"})
     is_option = QUOTED in case.line
-    wrongs = [] if is_option else ["12.00"]
-    if is_option or not case.has_unit:
+    wrongs = [] if is_option else ["12.00", *["12"] * bool(world.units[symbol])]
+    if is_option or not case.names_unit:
         wrongs.append(f"3 {other}")
     for wrong in wrongs:
         amounts = ([right], wrong) if is_option else ([wrong], right)

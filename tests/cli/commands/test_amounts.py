@@ -1,8 +1,6 @@
-"""Amounts on the command line: units, confirmation prompts and rejections."""
+"""Amounts on the command line: units and rejections."""
 
-import io
 import re
-import sys
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -12,7 +10,7 @@ import pytest
 from tests.cli.commands.command_line import Run, cluster, market, run
 
 from tallystick import Client
-from tallystick.errors import ConnectionFailed, CorrectionTooLate
+from tallystick.errors import ConnectionFailed, CorrectionTooLate, InvalidArgument
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_cli.command_table import entries, load
 from tallystick_ledger.codes import Code
@@ -20,23 +18,6 @@ from tallystick_ledger.codes import Code
 __all__ = ["cluster", "market", "run"]
 
 PAY = ["transfer", "till", "shop"]
-
-
-class Terminal(io.StringIO):
-    """A stream that acts as an interactive terminal."""
-
-    def isatty(self) -> bool:
-        return True
-
-
-@pytest.fixture
-def person(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Terminal:
-    """Simulates a user at a terminal. Text written to it becomes typed input."""
-    del capsys
-    typed = Terminal()
-    monkeypatch.setattr(sys, "stdin", typed)
-    monkeypatch.setattr("tallystick_cli.support.session._is_terminal", lambda _: True)
-    return typed
 
 
 @pytest.mark.thorough
@@ -97,7 +78,6 @@ def test_amount_option_defaults_to_the_unit_of_the_main_amount(run: Run) -> None
             given = run(*give, *amount, *words, "--json").json
             assert (given["cap"], given["cap_each"]) == ("50000000000", "5000000000"), words
     assert run(*make, "9 USD", "--cap", "2.50", "--json").json["cap"] == "2500000000"
-    assert run(*make, "9", "--cap", "2", "--json").json["cap"] == "2"
     steps = run(*make, "9 USD", "--cap", "2500000000")
     assert (steps.exit_code, "exceeds AMOUNT" in steps.err) == (2, True)
 
@@ -123,30 +103,54 @@ def test_rejection_message_includes_advice(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_bare_number_prompts_for_confirmation_on_a_terminal(run: Run, person: Terminal) -> None:
-    person.write("n\ny\n")
-    person.seek(0)
-    refused = run(*PAY, "12")
-    meaning = "12 minor units = 0.000000012 USD; for 12.00 USD write 12 USD."
-    assert (refused.exit_code, meaning in refused.err) == (1, True)
-    assert run(*PAY, "12").exit_code == 0
-    for quiet in ("--yes", "--json"):
-        paid = run(*PAY, "12", quiet)
-        assert (paid.exit_code, "minor units =" in paid.err) == (0, False)
-    assert "minor units =" not in run(*PAY, "12 USD").err
+def test_an_amount_without_a_unit_is_refused_with_both_spellings(run: Run, market: Any) -> None:
+    paid = run(*PAY, "10 USD", "--json").json["receipt"]["sequence"]
+    hold = run("reserve", "till", "shop", "5 USD", "--json").json["hold"]
+    channel = run("channel", "open", "till", "shop", "5 USD", "--json").json["channel"]
+    before = len(market.ledger.log)
+    for line in (
+        "transfer till shop 12 --yes",
+        "issue till 12 --unit USD",
+        "burn till 12",
+        "credit till 12",
+        "reserve till shop 12",
+        "mandate give till bob 12",
+        "grant make till bob 0 --cap 12",
+        "limit set 12 --of-account till",
+        f"capture {hold} 12",
+        f"refund {paid} 12",
+        f"dispute open {paid} 12",
+        f"channel voucher {channel} 12",
+        f"channel top-up {channel} 12",
+    ):
+        refused = run(*line.split())
+        spellings = re.findall(r"[\d.]+ USD", refused.err)
+        assert (refused.exit_code, spellings) == (2, ["12 USD", "0.000000012 USD"]), line
+    assert len(market.ledger.log) == before
+    assert [run(*PAY, x, "--json").json["amount"] for x in spellings] == ["12000000000", "12"]
+    with Client.from_profile(key="alice") as client, pytest.raises(InvalidArgument):
+        client.read_amount("12")
+
+
+@pytest.mark.usefixtures("market")
+def test_zero_and_amounts_without_decimals_need_no_unit(run: Run) -> None:
+    assert run("credit", "till", "0", "--json").json["amount"] == "0"
+    assert run("unit", "new", "JPY", "--exponent", "0", "--issuer", "alice").exit_code == 0
+    assert run("account", "open", "bob", "--unit", "JPY", "--name", "yen").exit_code == 0
+    assert run("issue", "yen", "12", "--json").json["amount"] == "12"
 
 
 ENDLESS = (
-    "reserve till shop 1 --seconds inf",
-    "reserve till shop 1 --seconds 1e300",
-    "channel open till shop 1 --seconds inf",
-    "mandate give till bob 1 --days inf",
-    "grant make till bob 1 --days nan",
-    "grant make till bob 1 --ratio nan",
-    "grant make till bob 1 --ratio inf",
+    "reserve till shop 1USD --seconds inf",
+    "reserve till shop 1USD --seconds 1e300",
+    "channel open till shop 1USD --seconds inf",
+    "mandate give till bob 1USD --days inf",
+    "grant make till bob 1USD --days nan",
+    "grant make till bob 1USD --ratio nan",
+    "grant make till bob 1USD --ratio inf",
     "key add more --scope read --days inf",
     "key recover more --days nan",
-    f"refund {10**30} 1",
+    f"refund {10**30} 1USD",
     f"transfer till shop {'9' * 5000}",
     f"issue till {2**128}",
 )

@@ -77,7 +77,7 @@ def test_payment_commands_move_money_and_print_a_summary(run: Run) -> None:
     assert ran.exit_code == 0
     assert ran.out.splitlines()[-1].startswith("Paid 12.50 USD from till to shop;")
     assert ran.err == ""
-    ran = run("transfer", "till", "shop", "1", "-k", "alice", "--json")
+    ran = run("transfer", "till", "shop", "0.000000001 USD", "-k", "alice", "--json")
     assert ran.json["amount"] == "1"
     sequence = ran.json["receipt"]["sequence"]
     assert run("account", "show", "shop", "-k", "bob", "--json").json["available"] == "12500000001"
@@ -128,7 +128,7 @@ def test_no_connection_exits_5(
     for node in market.nodes:
         blocking_calls.run(node.stop())
     assert run("status").exit_code == 5
-    ran = run("transfer", "till", "shop", "1", "-k", "alice")
+    ran = run("transfer", "till", "shop", "1 USD", "-k", "alice")
     assert ran.exit_code == 5
     assert "a majority of the nodes" in ran.err
 
@@ -140,7 +140,7 @@ def test_no_connection_exits_5(
     [
         ("transfer till shop 0.0000000001 USD -k alice", 2, "decimals"),
         ("transfer till shop 1.5 -k alice", 2, "no unit"),
-        ("transfer till nobody 1 -k alice", 2, "not an account"),
+        ("transfer till nobody 1USD -k alice", 2, "not an account"),
         ("transfer till shop 1 TOKEN -k alice", 2, "TOKEN"),
         ("transfer till shop 1 USD -k carol", 6, "carol.key"),
         ("transfer till shop 1 USD -p nowhere.toml", 6, "nowhere.toml"),
@@ -187,7 +187,7 @@ def test_hold_commands_reserve_extend_and_capture(run: Run) -> None:
     assert run("release", hold, "-k", "bob").exit_code == 0
     shop = run("account", "show", "shop", "-k", "bob", "--json").json
     assert shop["available"] == "2000000000"
-    assert run("capture", "ab" * 16, "1", "-k", "bob").exit_code == 1
+    assert run("capture", "ab" * 16, "1 USD", "-k", "bob").exit_code == 1
 
 
 OPEN = ["channel", "open", "till", "shop", "5", "USD", "-k", "alice", "--json"]
@@ -375,7 +375,7 @@ def test_channel_commands_open_redeem_and_close(run: Run, tmp_path: Path) -> Non
     assert run("channel", "close", channel, "-k", "bob").exit_code == 0
     assert _available(run, "till", "alice") == 98_000_000_000
     assert run("channel", "close", channel, "-k", "bob").exit_code == 3
-    assert run("channel", "voucher", "ab" * 16, "1", "-k", "alice").exit_code == 6
+    assert run("channel", "voucher", "ab" * 16, "1 USD", "-k", "alice").exit_code == 6
     assert run("channel", "voucher", "nonsense", "1", "-k", "alice").exit_code == 2
 
 
@@ -471,11 +471,11 @@ def test_foreign_account_unit_comes_from_address_book_or_arguments(run, tmp_path
     del content["accounts"]["bobs"]
     book.write_text(json.dumps(content))
     assert run("account", "add", "bobs", account, "-k", "alice").exit_code == 0
-    assert run("issue", "shop", "5", "-k", "alice").out.startswith("envelope")
-    ran = run("issue", "bobs", "5", "-k", "alice")
+    assert run("issue", "bobs", "5 USD", "-k", "alice").out.startswith("envelope")
+    ran = run("credit", "bobs", "0", "-k", "alice")
     assert (ran.exit_code, "Specify the unit" in ran.err) == (2, True)
     assert run("account", "add", "bobs", account, "--unit", "USD").exit_code == 0
-    assert run("issue", "bobs", "5", "-k", "alice").exit_code == 0
+    assert run("credit", "bobs", "0", "-k", "alice").exit_code == 0
     assert run("issue", "bobs", "5", "USD", "-k", "alice").exit_code == 0
     assert run("account", "add", "bobs", account, "--unit", "nonsense").exit_code == 2
 

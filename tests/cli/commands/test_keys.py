@@ -120,7 +120,7 @@ def test_unit_missing_from_address_book_is_read_from_the_ledger(run: Run, tmp_pa
     refused = run("unit", "add", "USD", wrong, "--exponent", "2")
     assert (refused.exit_code, "as USD with 9 decimals" in refused.err) == (2, True)
     (tmp_path / "keys" / "alice.key").unlink()
-    paid = run("transfer", "shop", "till", "5", "-k", "bob")
+    paid = run("transfer", "shop", "till", "0.000000005 USD", "-k", "bob")
     assert "Paid 0.000000005 USD from shop" in paid.out
 
 

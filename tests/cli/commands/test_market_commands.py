@@ -132,7 +132,7 @@ def test_commands_compare_offers_reserve_and_bill_a_response(run: Run, tmp_path:
     shop = run("account", "show", "shop", "-k", "bob", "--json").json
     assert shop["available"] == "229600"
     assert run("capture", hold["hold"], "-k", "bob").exit_code == 2
-    both = run("capture", hold["hold"], "1", "--usage", "input=1", "-k", "bob")
+    both = run("capture", hold["hold"], "1 USD", "--usage", "input=1", "-k", "bob")
     assert both.exit_code == 2
 
 

@@ -228,7 +228,7 @@ def test_a_call_has_more_captures_than_a_block_can_cite(shop):
     for total in range(1, 301):
         last = shop.bob.holds.capture(hold, total, final=total == 300).sequence
     for _ in range(2):
-        say(f"refund {last} 290 --call --idempotency-key long")
+        say(f"refund {last} 0.00000029 USD --call --idempotency-key long")
         assert shop.bob.accounts.get(shop.till).balance == 10
 
 

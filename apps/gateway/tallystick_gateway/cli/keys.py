@@ -22,7 +22,6 @@ from tallystick_cli.support.ids import parse_id
 from tallystick_cli.support.mandate_choice import AUTO, only_mandate
 from tallystick_cli.support.options import (
     AmountArgument,
-    AmountOptions,
     JsonOption,
     Options,
     receipt_data,
@@ -349,7 +348,7 @@ def keys(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
 
 @app.command(cls=AmountCommand)
 def limit(
-    options: AmountOptions,
+    options: Options,
     name: _Name,
     amount: AmountArgument,
     zone: Annotated[

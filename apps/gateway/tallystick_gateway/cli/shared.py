@@ -25,7 +25,6 @@ from tallystick import (
     UnitId,
 )
 from tallystick.texts.address_book import AccountEntry, AddressBook, require_name
-from tallystick.texts.amounts import format_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick.texts.text_files import read_json
@@ -168,7 +167,7 @@ def new_file(path: Path) -> Path:
 
 
 def with_unit(*words: str) -> str:
-    """Refuses a bare number, which other commands read as minor units."""
+    """Refuses a bare number, as the ledger's commands do."""
     if re.fullmatch(r"[\d\s.,]*", text := " ".join(words)):
         raise InvalidArgument(f"Invalid amount: {text!r}. Add its unit, as in 12.50 USD.")
     return text
@@ -206,19 +205,8 @@ def budget_of(daily: str | None, monthly: str | None, total: str | None) -> dict
 
 
 def session_budget(opened: Session, unit: UnitId | None, given: Mapping[str, str | None]) -> Budget:
-    """Reads a budget in which a bare number is in minor units, as in the ledger's commands."""
-
-    def read(text: str, period: str) -> int:
-        amount = opened.parse_in_unit(text.split(), unit, "The gateway sells in")
-        measure = unit and opened.unit_format(unit)
-        if measure and measure.exponent and amount.steps and not amount.symbol:
-            meant = format_amount(amount.steps, measure.symbol, measure.exponent)
-            typer.echo(
-                f"Warning: the {period} limit {amount.steps} is in minor units, so it is {meant}. "
-                f"For whole units, write '{amount.steps} {measure.symbol}'.",
-                err=True,
-            )
-        return amount.steps
+    def read(text: str, _period: str) -> int:
+        return opened.parse_in_unit(text.split(), unit, "The gateway sells in").steps
 
     return parse_budget({period: text for period, text in given.items() if text}, read)
 

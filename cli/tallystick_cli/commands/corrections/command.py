@@ -37,7 +37,6 @@ from tallystick_cli.support.ids import parse_id
 from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
-    AmountOptions,
     Options,
     PaymentOptions,
 )
@@ -89,7 +88,7 @@ def refund(
     amount: Annotated[
         list[str] | None,
         typer.Argument(
-            help="Amount with a unit, such as 12.50 USD, or a whole number of minor units. "
+            help="Amount with a unit, such as 12.50 USD. "
             "Default with --call: the call's whole cost.",
             metavar="AMOUNT",
         ),
@@ -181,7 +180,7 @@ def _correct_call(
 
 @reprice_app.command(cls=AmountCommand)
 def reprice(
-    options: AmountOptions,
+    options: Options,
     cited: _Cited,
     amount: Annotated[
         list[str] | None,
@@ -390,7 +389,7 @@ def _reprice_usage(
 
 @dispute_app.command("open", cls=AmountCommand)
 def open_(
-    options: AmountOptions,
+    options: Options,
     cited: _Cited,
     amount: AmountArgument,
     reason: _Reason = "other",
@@ -417,7 +416,7 @@ def open_(
 
 
 @dispute_app.command(cls=AmountCommand)
-def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> None:
+def accept(options: Options, cited: _Cited, amount: AmountArgument) -> None:
     """Accept a dispute as the payee, and refund all or part of the disputed amount."""
     with _session(options, cited, of_payee=True) as opened:
         steps, account = _parse_amount(opened, cited, amount, of_payee=True)

@@ -28,7 +28,7 @@ from tallystick_cli.commands.netting.reports import (
 from tallystick_cli.commands.netting.show import show
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.open_debts import format_wire
-from tallystick_cli.support.options import AmountArgument, AmountOptions, Options, receipt_data
+from tallystick_cli.support.options import AmountArgument, Options, receipt_data
 from tallystick_cli.support.output import Report, json_amounts, json_fields
 from tallystick_cli.support.posted_records import amount_posted, try_read
 from tallystick_cli.support.session import Session, issuer_matcher
@@ -56,7 +56,7 @@ _UNLESS_DEPOSITED: Final = (
 
 @app.command(cls=AmountCommand)
 def admit(
-    options: AmountOptions,
+    options: Options,
     unit: UnitArgument,
     account: Annotated[
         str,
@@ -106,7 +106,7 @@ def _settlement_name(opened: Session, unit: UnitId, member: str) -> str:
 
 @app.command(cls=AmountCommand)
 def join(
-    options: AmountOptions,
+    options: Options,
     account: _Account,
     settlement: Annotated[
         str, typer.Argument(help="Your account from which net debts are settled, by name or ID.")

@@ -205,13 +205,8 @@ def _debtors(opened: Session, debts: OpenDebts) -> str:
 
 
 def _parse_wire(opened: Session, words: list[str], row: AccountRow) -> int:
-    """Returns a wired amount in minor units.
-
-    The amount must name the account's unit. A bare number would be read as minor units, which no
-    bank wires.
-    """
+    """Returns a wired amount in minor units."""
     try:
-        opened.amount_with_unit(words)  # raises for a bare number, which `amount` would accept
         return opened.amount(words, row.account).steps
     except InvalidArgument as error:
         error.advice = f"Write the amount as in 12.50 {opened.book.symbol(row.unit)}."

@@ -36,7 +36,7 @@ from tallystick_cli.commands.payout.keys import (
 )
 from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.open_debts import debt_facts
-from tallystick_cli.support.options import AmountOptions
+from tallystick_cli.support.options import TransferOptions
 from tallystick_cli.support.output import Table
 from tallystick_cli.support.progress import progress
 from tallystick_cli.support.session import Session
@@ -73,7 +73,7 @@ _NOT_SENT: Final = _Outcome(_Status.NOT_PAID, reason="It was not sent.")
 _INTERRUPTED: Final = _Outcome(_Status.UNKNOWN, reason="The command was interrupted.")
 
 
-def pay_file(options: AmountOptions, account: str, path: Path, *, dry_run: bool) -> None:
+def pay_file(options: TransferOptions, account: str, path: Path, *, dry_run: bool) -> None:
     """Checks a payout file, pays its rows that are due, and reports each row's outcome.
 
     Raises:
@@ -300,7 +300,7 @@ def _require_funds(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> N
 
 
 def _confirm(
-    options: AmountOptions,
+    options: TransferOptions,
     opened: Session,
     payer: Payer,
     due: Sequence[PayoutRow],
@@ -368,7 +368,7 @@ def _outcome(row: RowOutcome) -> _Outcome:
 
 
 def _report(
-    options: AmountOptions,
+    options: TransferOptions,
     payer: Payer,
     file: PayoutFile,
     outcomes: Mapping[int, _Outcome],

@@ -233,7 +233,9 @@ class _RowReader:
         try:
             parsed = parse_amount(text, self._exponents, unit=symbol, example=symbol)
         except InvalidArgument as error:
-            if "minor units" in error.advice or "command" in error.advice:  # advice for arguments
+            if error.advice.startswith(
+                ("Write it", "Register", "Use a positive")
+            ):  # advice for arguments
                 error.advice = f"Write a positive amount in {symbol}, such as 12.50."
             raise
         if parsed.symbol != symbol:

@@ -82,12 +82,12 @@ class RunningShop:
         finally:
             (self.folder / "keys").rename(self.home / "safe")
 
-    def apply(self, problem, *answers, **placeholders):
+    def apply(self, problem, **placeholders):
         """Runs a problem's command, with the offline keys only if its cure asks for them."""
         assert problem.command in html.unescape(self.seller.get("/overview").text)
         assert f" {problem.command}\n" in self.attempt("gateway status")[1]
         with self.keys() if "bring back `keys/`" in problem.cure() else ExitStack():
-            self.json(shlex.join([*words_of(problem, **placeholders), *answers]))
+            self.json(shlex.join(words_of(problem, **placeholders)))
 
 
 @pytest.fixture(scope="module")
@@ -165,7 +165,7 @@ def test_further_problems_of_the_float(shop):
     shop.attempt("top-up credit rich '19000 USD' --id rich")
     with cured(shop.gateway, ProblemKind.TOP_UPS_OVER_BALANCE) as problem:
         assert "could run out" not in shop.attempt("gateway status")[1]
-        shop.apply(problem, "--yes")
+        shop.apply(problem)
     with cured(shop.gateway, ProblemKind.FLOAT_LIMIT_LOW) as problem:
         shop.apply(problem)
     assert shop.balance("rich") == 19_000

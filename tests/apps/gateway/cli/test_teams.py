@@ -7,7 +7,7 @@ from tests.apps.gateway.cli.parties import at  # noqa: F401 - fixtures
 from tests.cli.commands.command_line import run  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 
-from tallystick import Scope, SigningKey
+from tallystick import InvalidArgument, Scope, SigningKey
 from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.cli import commands
 from tallystick_gateway.cli.shared import SpendKeyFile
@@ -26,7 +26,7 @@ def budgets(team) -> dict[str, dict[str, str]]:
 def test_managed_customer_from_its_first_key_to_its_recovery(at):
     added = at("hub", "gateway add-customer 市场部 --managed --monthly 9USD --contact li@x.cn")
     name = added["name"]
-    at("hub", f"issue {name}.USD 10USD -k shop --yes")
+    at("hub", f"issue {name}.USD 10USD -k shop")
     at("hub", "gateway new-key bot --customer 市场部 --daily 1USD")
     (at.root / "hub/team.csv").write_text("email;total\nann@x.org;2,5\n")
     assert at("hub", f"gateway customer import {name} team.csv")["members"][0]["api_key"]
@@ -117,11 +117,13 @@ def test_authorize_names_a_key_that_its_advice_then_covers(at):
     assert at("lab", line)["uncovered"] == []
 
 
-def test_bare_budget_keeps_its_meaning_with_a_warning(at):
+def test_a_budget_without_a_unit_is_refused(at):
     at("hub", "gateway keys")
     done = CliRunner().invoke(commands.app, ["add-customer", "firm", "--managed", "--monthly=500"])
-    assert "monthly limit 500 is in minor units" in done.stderr
-    assert budgets(at("hub", "gateway customer show firm"))[""] == {"monthly": "0.0000005"}
+    assert isinstance(done.exception, InvalidArgument)
+    assert "0.0000005 USD" in done.exception.advice
+    at("hub", "gateway add-customer firm --managed --monthly 500USD")
+    assert budgets(at("hub", "gateway customer show firm"))[""] == {"monthly": "500.00"}
 
 
 def test_revoke_works_from_any_folder_and_can_be_repeated(at):
