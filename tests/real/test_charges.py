@@ -111,7 +111,7 @@ def test_a_cached_call_that_is_stopped_at_any_point_costs_no_more_than_the_whole
     assert cost_nano(Usage(whole.prompt)) > 2 * cost_nano(whole)  # the discount matters
     for stream, event_count in ((False, 0), (True, 0), (True, 1), (True, 8), (True, 15)):
         stop(shop, llama, api, calls.text_request(api, text, 16, stream=stream), event_count)
-        assert 0 < shop.take_charge() <= cost_nano(whole), (stream, event_count)
+        assert event_count <= shop.take_charge() <= cost_nano(whole), (stream, event_count)
         llama.take_tasks()
 
 

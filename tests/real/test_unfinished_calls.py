@@ -138,7 +138,7 @@ def test_an_unfinished_call_costs_no_more(shop, server, api, prompt, load, token
     if (server, end) != (LLAMA, LEAVES):  # there the gateway reads on for the cache hit
         assert unfinished % OUTPUT_MODULUS < finished % OUTPUT_MODULUS, "it was not cut short"
     assert unfinished <= finished
-    if (load, end) == (IDLE, LEAVES):  # the server could count the prompt
+    if (server, load, end) == (LLAMA, IDLE, LEAVES):  # there the prompt is always counted
         assert unfinished >= finished * 0.7
 
 
@@ -151,7 +151,7 @@ DOCUMENT = [*turns_of(" ".join(SENTENCES) * 200, "I have read it."), STORY]
 PADDED = [*turns_of(*["Yes." + " " * 200] * 40), STORY]
 DIGITS = turns_of("1234567890" * 30 + STORY["content"])
 LONG_DIGITS = turns_of("9876543210" * 160)
-REPETITION = [*DOCUMENT[:2], *turns_of("Continue: " + "a " * 60)]
+REPETITION = [DOCUMENT[0], *turns_of("0" * 80)]
 QUEUED, TIMES_OUT = "leaves before any output", "three timeouts"
 
 
@@ -210,6 +210,7 @@ def test_a_repetition_does_not_pay_for_a_dropped_document(shop, is_stream):
     shop.start(OLLAMA)
     shop.start(GATEWAY)
     body = {"model": f"{OLLAMA}, {USUAL_PRICES}", "messages": REPETITION, "temperature": 0}
+    body["frequency_penalty"] = -2
     # Ollama gives up after the 31st equal token, so this call has one token less.
     finished = finish(shop, CHAT, body | {"max_tokens": 30}) + 15_000
     fields = body | {"max_tokens": 200, "stream": is_stream}
