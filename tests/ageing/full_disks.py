@@ -26,6 +26,7 @@ from tests.released.programs import RELEASES, python_sources
 from tallystick import errors
 from tallystick_cluster import manage, membership
 from tallystick_cluster.interrupts import interrupt_on_signals
+from tallystick_ledger import rules
 from tallystick_ledger.records import Node, NodeOperation, NodeRole
 from tallystick_loadtests.distance.proxy import DelayingProxy
 from tallystick_node.storage.disk_space import total_bytes
@@ -54,7 +55,7 @@ _SCALED_LIMITS = {
 class Run:
     """`paid` counts the acknowledged transfers, each of one minor unit."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, rules_version: int) -> None:
         self.stack, self.paid, self.writer = stack, 0, None
         Path("s3").mkdir()
         stack.enter_context(s3_server(Path("s3").resolve()))
@@ -65,7 +66,7 @@ class Run:
         mounts = stack.enter_context(ExitStack())  # unmounted after the nodes have stopped
         self.ledger = ledger = Ledger(stack, random.Random(1))
         self.archive = Archive(ledger.directory, Path(), "")
-        operators.upgrade_rules(ledger)
+        operators.upgrade_rules(ledger, rules_version)
         for name in "acme", "shop":
             ledger.register(name)
             ledger.open_account(name, funds=10**9 if name == "acme" else 0)
@@ -237,7 +238,7 @@ def _outage_by_a_learner(run: Run) -> None:
 
 def main(release: str = "") -> None:
     with interrupt_on_signals(), ExitStack() as stack:
-        run = Run(stack)
+        run = Run(stack, rules.FOURTH if release else rules.NEWEST)  # which that release knows
         run.start_writer()
         old = [run.pay_for_an_hour() for _ in range(12)][-1]
         run.run_as_usual(48)

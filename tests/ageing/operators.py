@@ -7,8 +7,8 @@ from tallystick_ledger import rules
 from tallystick_ledger.records import Authority, AuthorityOperation, Quorum
 
 
-def upgrade_rules(ledger: Ledger) -> None:
-    for version in range(ledger.client.rules().version + 1, rules.NEWEST + 1):
+def upgrade_rules(ledger: Ledger, last: int = rules.NEWEST) -> None:
+    for version in range(ledger.client.rules().version + 1, last + 1):
         ledger.client.rules.upgrade(version, [ledger.client.rules.approve(version)])
 
 

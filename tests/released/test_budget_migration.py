@@ -4,11 +4,13 @@ import asyncio
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 from tests.apps.gateway.conftest import place  # noqa: F401 - a fixture
 from tests.apps.gateway.model_based import fake_restores
+from tests.client.fake_node import FakeCluster, make_genesis
 from tests.released.programs import RELEASES, python_sources
 
 from tallystick import AsyncClient, LimitExceeded
@@ -24,6 +26,12 @@ pytestmark = [
     pytest.mark.timeout(600),
     pytest.mark.extended,
 ]
+
+
+@pytest.fixture(autouse=True)
+def rules_of_0_6_0(monkeypatch):
+    cluster = partial(FakeCluster, genesis=make_genesis(1, rules_version=3))
+    monkeypatch.setattr("tests.apps.gateway.conftest.FakeCluster", cluster)
 
 
 async def run_old(*arguments: object) -> None:

@@ -10,13 +10,12 @@ import aiohttp
 import psycopg
 import pytest
 from tests.apps.gateway.agents import payment_for
-from tests.apps.gateway.processes import ACME, SHOP, TALLYSTICK, whose
+from tests.apps.gateway.processes import ACME, SHOP, TALLYSTICK, ledger, whose
 from tests.apps.gateway.replica_processes import TIMEOUT_S, replica, until
 from tests.apps.gateway.runtime.worker_shop import (
     CALL,  # noqa: F401 - fixtures
     cost,
     database,  # noqa: F401 - fixtures
-    home,  # noqa: F401 - fixtures
     server,  # noqa: F401 - fixtures
     shop,  # noqa: F401 - fixtures
 )
@@ -39,6 +38,14 @@ pytestmark = [
     pytest.mark.timeout(600),
     pytest.mark.extended,
 ]
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    """A ledger with the newest rules that those releases know."""
+    directory = tmp_path_factory.mktemp("workers") / "ledger"
+    with ledger(directory, 1, rules_version=3):
+        yield directory
 
 
 def program_of(release):

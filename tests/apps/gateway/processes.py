@@ -16,6 +16,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import Route, issue_api_key, open_gateway
 from tallystick_gateway.hub.joining import publish_fee_card
+from tallystick_ledger.rules import NEWEST
 
 TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
 SHOP, ACME = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
@@ -28,9 +29,9 @@ _WITHOUT_TEST_CALLS = (
 
 
 @contextmanager
-def ledger(directory: Path, nodes: int) -> Iterator[ClusterLayout]:
+def ledger(directory: Path, nodes: int, rules_version: int = NEWEST) -> Iterator[ClusterLayout]:
     """A ledger on which acme has 1 USD."""
-    layout = make_cluster(directory, nodes, GenesisParameters())
+    layout = make_cluster(directory, nodes, GenesisParameters(rules_version=rules_version))
     try:
         start_all(layout, 60)
         add_parties(directory)

@@ -28,6 +28,7 @@ from tallystick import PrincipalType, Scope, SigningKey
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_admin.backup.archive.check import audit_backup
 from tallystick_admin.backup.archive.files import Backup
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cli import app
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.genesis import Genesis
@@ -86,7 +87,10 @@ def prepared(tmp_path_factory):
     folder = tmp_path_factory.mktemp("operators")
     with pytest.MonkeyPatch.context() as patch, chdir(folder), capture_logs():
         _set_environment(patch)
-        layout = create_cluster(folder / "cluster", node_count=1, now_ns=time.time_ns())
+        terms = GenesisParameters(rules_version=3)  # which releases 0.6.0 and 0.7.0 can read
+        layout = create_cluster(
+            folder / "cluster", node_count=1, now_ns=time.time_ns(), terms=terms
+        )
         founders = sorted(KEYS[name].public_key for name in "abc")
         renew(
             layout, replace(Genesis.decode(layout.genesis), operators=founders, operator_quorum=2)

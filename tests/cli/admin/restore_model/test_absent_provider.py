@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 from contextlib import closing
+from functools import partial
 
 import pytest
 from tests.cli.admin.restore_model.real_world import RealWorld
@@ -13,11 +14,19 @@ from tests.released.programs import LAST, RELEASES, TODAY, python_sources
 
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.backup.restore.node_directory import restore_node
+from tallystick_admin.genesis_parameters import GenesisParameters
+from tallystick_ledger import rules
 from tallystick_node.consensus.stale_replica import may_vote_again
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 PAY = "issue alice.usd 1 USD -k alice"
+
+
+@pytest.fixture(autouse=True)
+def rules_of_the_last_release(monkeypatch):
+    terms = partial(GenesisParameters, rules_version=rules.FOURTH)
+    monkeypatch.setattr("tallystick_admin.commands.prepare.GenesisParameters", terms)
 
 
 def released(world, line):
