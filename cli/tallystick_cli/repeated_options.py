@@ -1,17 +1,14 @@
-"""Checks options that take one value, but were given several.
+"""Refuses an option that takes one value, but was given several.
 
-The parser keeps the last value, and scripts rely on that to override their defaults. So it stays in
-force, with a warning. The exceptions are `--usage` and `--price`, where the values are more likely
-parts of one list. `command_table.load` applies this check to every command.
+The parser would keep only the last. The values of `--usage` and `--price` are parts of one list,
+and are merged. `command_table.load` applies this check to every command.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
-
-import typer
 
 from tallystick.errors import InvalidArgument
 
@@ -43,24 +40,15 @@ def _parse(parser: "_OptionParser", ctx: "Context", args: list[str]) -> _Parsed:
     """Parses a command line, and chooses the value of each option that takes only one.
 
     Raises:
-        InvalidArgument: Several `--usage` values come with several models, or a value names a meter
-            twice.
+        InvalidArgument: An option has different values that cannot be merged.
     """
     # This function replaces the instance's `parse_args`, so the original is taken from the class.
     # It gets a copy of `args`, because it consumes the list.
     values, rest, order = type(parser).parse_args(parser, [*args])
-    options = [each for each in dict.fromkeys(order) if each.param_type_name == "option"]
-    by_name = _all_values(parser, ctx, args)
-    given = {_long_name(each): by_name[str(each.name)] for each in options}
-    # Each usage is probably meant for its own model, so merging them would misprice the calls.
-    if len(given.get("--usage", ())) > 1 and _has_several_models(given):
-        raise InvalidArgument(
-            "--usage is repeated, with different values of --model.",
-            advice="Run the command once for each model.",
-        )
-    for each in options:
-        if not each.multiple:
-            values[str(each.name)] = _one_value(each, given)
+    given = _all_values(parser, ctx, args)
+    for each in dict.fromkeys(order):
+        if each.param_type_name == "option" and not each.multiple:
+            values[str(each.name)] = _one_value(each, given[str(each.name)])
     return values, rest, order
 
 
@@ -76,52 +64,23 @@ def _all_values(parser: "_OptionParser", ctx: "Context", args: list[str]) -> dic
     return collector.parse_args([*args])[0]
 
 
-def _long_name(option: "Parameter") -> str:
-    return max(option.opts, key=len)
-
-
-def _has_several_models(given: Mapping[str, Sequence[object]]) -> bool:
-    return len({*given.get("--model", ())}) > 1
-
-
-def _one_value(parameter: "Parameter", given: Mapping[str, Sequence[object]]) -> object:
-    """Returns the merged values of an option, or else the last one. Warns if that drops another.
-
-    Only the lists of `--usage` and `--price` are merged, and only if they name different meters for
-    one model. An empty last value overrides them, as with any other option.
-
-    Raises:
-        InvalidArgument: A value names a meter twice.
-    """
-    option = _long_name(parameter)
-    distinct, last = [*dict.fromkeys(given[option])], given[option][-1]
-    reason = "with different values"
+def _one_value(parameter: "Parameter", given: Sequence[object]) -> object:
+    """Returns an option's only value, or the merged lists of `--usage` or `--price`."""
+    option, distinct = max(parameter.opts, key=len), [*dict.fromkeys(given)]
     # A list of meters has a string as its default. The `--usage` of a voucher is a file, and its
     # default is None.
-    if option in _METER_LISTS and isinstance(parameter.default, str):
-        lists = [str(each) for each in distinct if each]
-        meters = [_meters_in(option, each) for each in lists]
-        if shared := _repeated([meter for each in meters for meter in each]):
-            reason = f"and its values share the meter {shared!r}, so they are not merged"
-        elif last and all(meters) and not _has_several_models(given):
-            return ",".join(lists)
+    is_list = option in _METER_LISTS and isinstance(parameter.default, str)
+    if is_list and all("=" in str(each) for each in given):
+        merged = ",".join(map(str, given))
+        meters = Counter(x.partition("=")[0].strip() for x in merged.split(",") if "=" in x)
+        if twice := [meter for meter, count in meters.items() if count > 1]:
+            raise InvalidArgument(
+                f"Meter {twice[0]} is given twice in {option}.", advice="Name each meter once."
+            )
+        return merged
     if len(distinct) > 1:
         # It shows no value, because some are secrets, or URLs with a password.
-        warning = f"{option} is repeated, {reason}. Only the last value is used."
-        typer.echo(f"tallystick: warning: {warning}", err=True)
-    return last
-
-
-def _meters_in(option: str, text: str) -> list[str]:
-    """Returns the meters in a list such as `input=1200,output=80`. Refuses a repeated meter."""
-    meters = [part.partition("=")[0].strip() for part in text.split(",") if "=" in part]
-    if twice := _repeated(meters):
         raise InvalidArgument(
-            f"Meter {twice} is given twice in {option}.", advice="Name each meter once."
+            f"{option} is repeated, with different values.", advice="Pass it only once."
         )
-    return meters
-
-
-def _repeated(meters: Sequence[str]) -> str:
-    """Returns the first meter that occurs more than once, or "" if there is none."""
-    return next((meter for meter, count in Counter(meters).items() if count > 1), "")
+    return distinct[0]

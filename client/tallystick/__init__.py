@@ -53,7 +53,7 @@ _NAMES: Final = {
     "tallystick.errors.key_lookups": "KeyLookup",
     "tallystick.off_ledger.exchange_quotes": "ExchangeQuote make_exchange_quote",
     "tallystick.resources.grants": "GrantState",
-    "tallystick.building.references": "AmbiguousKeyWarning reference_number",
+    "tallystick.building.references": "reference_number",
     "tallystick.reading.reused_references": "ReferenceUse RepeatedReference",
     "tallystick.reading.history": "HistoryFilter HistoryRecord Outcome RecordPage",
     "tallystick.reading.change_pages": "Change ChangePage CursorPage",

@@ -3,7 +3,6 @@
 from tallystick.async_client import AsyncClient as AsyncClient
 from tallystick.building.draft import Draft as Draft
 from tallystick.building.envelopes import Stored as Stored
-from tallystick.building.references import AmbiguousKeyWarning as AmbiguousKeyWarning
 from tallystick.building.references import reference_number as reference_number
 from tallystick.client import BlockingStream as BlockingStream
 from tallystick.client import Client as Client

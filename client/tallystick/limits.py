@@ -255,9 +255,6 @@ MAX_RECONCILED_BYTES: Final = 1 << 30
 MAX_PAYOUT_BYTES: Final = 64 << 20
 # The most rows of a payout file that are paid between two updates of the progress bar.
 PAYOUT_ROWS_PER_CALL: Final = 8_000
-# A payout's search for expired keys ends after this many old transfers (120 MB), or this long.
-MAX_PAYOUT_HISTORY_RECORDS: Final = 500_000
-MAX_PAYOUT_HISTORY_S: Final = 60.0
 
 # The most calls that share an envelope. Priced captures then take 32 to 48 KiB, and holds 64 KiB.
 MAX_CAPTURES_PER_ENVELOPE: Final = 128

@@ -137,7 +137,8 @@ def test_invalid_comparison_is_rejected_before_startup(
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     monkeypatch.setattr(postgres, "DEBIAN", tmp_path)
     monkeypatch.chdir(tmp_path)
-    ran = CliRunner().invoke(app, ["--beside", "etcd", *arguments])
+    peer = [] if "--beside" in arguments else ["--beside", "etcd"]
+    ran = CliRunner().invoke(app, [*peer, *arguments])
     assert ran.exit_code == 1
     assert reason in ran.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["bin"]

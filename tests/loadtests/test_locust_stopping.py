@@ -239,7 +239,7 @@ def test_an_interrupted_swarm_reports_what_it_has_measured(run):
 @pytest.mark.extended
 def test_a_stalled_worker_does_not_end_the_run(run):
     (run.directory / "note.py").write_text(_NOTE_REQUESTS + _STALL)
-    run.start("-c", _SWARM, "signal", *SWARM, "--seconds=2", "--workers=1", "--json")
+    run.start("-c", _SWARM, "signal", *SWARM[:-1], "--seconds=2", "--workers=1", "--json")
     assert run.finish() == 0, run.output
     report = json.loads(run.output.splitlines()[-1])
     assert report["acknowledged"] == report["by_name"]["transfer"]["requests"] > 0

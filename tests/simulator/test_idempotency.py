@@ -70,18 +70,17 @@ async def test_each_method_tells_a_repeat_from_another_request(payers):
     await raised(ts.ReferenceConflict, payers.reserve(5, price=2, idempotency_key="reserve"))
 
 
-@pytest.mark.filterwarnings("ignore::tallystick.AmbiguousKeyWarning")
 @pytest.mark.extended
 @simulated
 async def test_spellings_that_collide_are_invalid_arguments(payers):
     pay = payers.keyed["transfer"]
-    await pay(5, idempotency_key="1_23")
-    assert (await pay(5, idempotency_key="1_23", replay=True)).replayed
-    error = await raised(ts.InvalidArgument, pay(7, idempotency_key="12_3"), "'12_3'")
+    await pay(5, idempotency_key="0123")
+    assert (await pay(5, idempotency_key="0123", replay=True)).replayed
+    error = await raised(ts.InvalidArgument, pay(7, idempotency_key="00123"), "'00123'")
     assert isinstance(error, ts.ReferenceUsed)
-    (row,) = (await payers.transfer_many([7], idempotency_keys=["12_3"])).rows
+    (row,) = (await payers.transfer_many([7], idempotency_keys=["00123"])).rows
     assert (row.status, type(row.error)) == (NOT_PAID, ts.AmbiguousKey)
-    both = payers.transfer_many([1, 1], idempotency_keys=["4_56", "45_6"])
+    both = payers.transfer_many([1, 1], idempotency_keys=["0456", "456"])
     await raised(ts.InvalidArgument, both, "Rows 0 and 1")
 
 

@@ -33,7 +33,7 @@ from tallystick_cli.support.output import Report, Table, format_age, json_amount
 from tallystick_cli.support.posted_records import read_back, try_read
 from tallystick_cli.support.price_options import USED_OPTION, UsageOption, read_served
 from tallystick_cli.support.session import Session
-from tallystick_cli.support.several_names import report_each, split_names, warn_of_amount_list
+from tallystick_cli.support.several_names import report_each, split_names
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, PrincipalId, TimestampNs
 from tallystick_ledger.records import Mandate, Meter, ServedUsage
 from tallystick_ledger.results import Cause
@@ -232,7 +232,6 @@ def give(
         cap = parsed.steps
         cap_each = opened.parse_option_amount("--each", each, parsed, debit).steps if each else cap
         only_card = CardId(parse_id("card", card) if card else NO_ID)
-        warn_of_amount_list(names, amount, opened.format_for(cap, debit))
 
         def give_to(party: PrincipalId) -> Report:
             return _give(opened, Terms(debit, party, cap, cap_each, only_card), days)

@@ -25,7 +25,7 @@ from tallystick_cli.support.options import (
 from tallystick_cli.support.output import Report
 from tallystick_cli.support.posted_records import amount_posted
 from tallystick_cli.support.session import Owns, Session, owns_account
-from tallystick_cli.support.several_names import report_each, split_names, warn_of_amount_list
+from tallystick_cli.support.several_names import report_each, split_names
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
 
 issue_app = typer.Typer(help="Issue new units.")
@@ -131,8 +131,6 @@ def credit(
     with options.session(sends=True, owner=_issuer_matcher(names[0], limit, unit)) as opened:
         accounts = {name: opened.book.account(name) for name in names}
         limits = {each: _parse_amount(opened, limit, unit, each) for each in accounts.values()}
-        shared, shared_unit = limits[accounts[names[0]]]
-        warn_of_amount_list(names, limit, opened.format_amount(shared.steps, shared_unit))
 
         def set_limit(account_id: AccountId) -> Report:
             """Sets one account's credit limit, and reports the limit that the ledger recorded."""

@@ -29,8 +29,8 @@ def split_names(text: str, known: Collection[str], amount: Sequence[str] = ()) -
     has the words after the argument, where a name ends up if the user separates names by spaces.
 
     Raises:
-        InvalidArgument: A name is empty, an unknown name has another separator than a comma, or one
-            of the `known` names precedes the amount.
+        InvalidArgument: A name is empty, an unknown name has another separator than a comma, one
+            of the `known` names precedes the amount, or the amount for several names has a comma.
     """
     names = [text] if text in known else [each.strip() for each in text.split(",")]
     if len(names) > 1 and not all(names):
@@ -46,6 +46,12 @@ def split_names(text: str, known: Collection[str], amount: Sequence[str] = ()) -
     # Neither has lower-case letters, so only a word with such letters is taken for a stray name.
     if len(amount) > 1 and amount[0] in known and amount[0] != amount[0].upper():
         raise InvalidArgument(f"Invalid amount: {amount[0]} is a name.", advice=_ADVICE)
+    if len(names) > 1 and is_list(typed := " ".join(amount)):
+        raise InvalidArgument(
+            f"{typed} is ambiguous: it can be one amount, or an amount for each name.",
+            advice="Write one amount without commas, as in 1500.30 USD. For different amounts, "
+            "run the command once for each name.",
+        )
     return [*dict.fromkeys(names)]
 
 
@@ -56,20 +62,6 @@ def is_list(text: str) -> bool:
 
 def _folded(text: str) -> str:
     return unicodedata.normalize("NFKC", text).casefold()
-
-
-def warn_of_amount_list(names: Sequence[str], words: Sequence[str], amount: str) -> None:
-    """Says what each name gets, if the amount's `words` look like one amount for each name.
-
-    `amount` is the formatted amount as which the words were read.
-    """
-    typed = " ".join(words)
-    if len(names) > 1 and _folded(typed).count(",") == len(names) - 1:
-        warning = (
-            f"Warning: {typed} is one amount, so {join_names(names)} each get {amount}. For "
-            "different amounts, run the command once for each name."
-        )
-        typer.echo(for_terminal(warning), err=True)
 
 
 def report_each(

@@ -6,7 +6,6 @@ The mapping is stable across releases: idempotency depends on it. See docs/guide
 import hashlib
 import re
 import unicodedata
-import warnings
 from typing import Final, NamedTuple, TypeAlias, cast
 from uuid import UUID
 
@@ -21,10 +20,6 @@ _TOP_BIT: Final = 1 << 127
 
 Reference: TypeAlias = int | str | bytes | UUID
 """A reference or an idempotency key."""
-
-
-class AmbiguousKeyWarning(UserWarning):
-    """An idempotency key has several spellings, or characters that nobody can see."""
 
 
 def reference_number(reference: Reference) -> int:
@@ -63,7 +58,7 @@ def _hash(reference: bytes) -> int:
 
 
 def key_number(key: Reference) -> int:
-    """Returns the number of an idempotency key, and warns if its spelling is ambiguous.
+    """Returns the number of an idempotency key, however it is spelled.
 
     Raises:
         InvalidArgument: The key is 0, empty, out of range or of another type.
@@ -74,29 +69,31 @@ def key_number(key: Reference) -> int:
             f"Invalid idempotency key: {key!r}.",
             advice="Use a positive integer, a string such as pi_3Nx, bytes or a UUID.",
         )
-    if is_ambiguous(key):
-        # The text has no key in it, because Python prints and remembers each distinct warning.
-        warnings.warn(
-            "An idempotency key has several spellings: 1_23, 12_3, 0123 and 123.0 all count as "
-            "123, and surrounding whitespace is ignored. Keep the keys of payments that you may "
-            "repeat, and start new keys with a letter, as in invoice-1_23.",
-            AmbiguousKeyWarning,
-            stacklevel=1,
-        )
-    elif _has_invisible_characters(key):
-        warnings.warn(
-            "An idempotency key has an invisible character, such as a byte-order mark, so it "
-            "differs from the key that it looks like. Read files with encoding='utf-8-sig'. Before "
-            "you correct a key, check whether it has been paid.",
-            AmbiguousKeyWarning,
-            stacklevel=1,
-        )
     return number
 
 
-def _has_invisible_characters(key: Reference) -> bool:
-    """Whether a key has a control or format character, or a space other than the usual one."""
-    return isinstance(key, str) and not key.isprintable()
+def key_to_pay_with(key: Reference) -> int:
+    """Returns the number of an idempotency key that cannot be mistaken for another.
+
+    Raises:
+        InvalidArgument: The key is invalid, spells a number with other characters than digits, or
+            has a character that nobody can see.
+    """
+    number = key_number(key)
+    text = key.strip() if isinstance(key, str) else ""
+    if not text.isprintable():
+        problem = "has an invisible character, so it differs from the key that it looks like"
+        cure = "Read files with encoding='utf-8-sig'."
+    elif is_ambiguous(text) and not text.isdecimal():
+        problem = f"counts as {number}, and so do other spellings"
+        cure = f"Start a new payment's key with a letter, as in invoice-{text}."
+    else:
+        return number
+    raise InvalidArgument(
+        f"The idempotency key {key!r} {problem}.",
+        advice=f"{cure} If you may have paid with this key before, another spelling would pay "
+        f"again: pass reference_number(key) instead, which is {number}.",
+    )
 
 
 def is_ambiguous(key: Reference) -> bool:
@@ -139,7 +136,7 @@ def resolve_reference(
         if replay:
             raise InvalidArgument("replay=True needs an idempotency_key.")
         return ResolvedReference(reference, number, False, False)
-    key = key_number(idempotency_key)
+    key = key_to_pay_with(idempotency_key)
     if number not in {0, key}:
         raise InvalidArgument(
             f"The idempotency key {idempotency_key!r} conflicts with the reference {reference!r}.",

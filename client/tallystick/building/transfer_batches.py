@@ -6,13 +6,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, key_number
+from tallystick.building.references import Reference, key_number, key_to_pay_with
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.encoding import bulk
 from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
 
 
-def key_numbers(keys: Sequence[Reference]) -> list[int]:
+def key_numbers(
+    keys: Sequence[Reference], number_of: Callable[[Reference], int] = key_number
+) -> list[int]:
     """Returns the number of each idempotency key, or raises InvalidArgument."""
     if isinstance(keys, str | bytes | set | frozenset) or not hasattr(keys, "__len__"):
         raise InvalidArgument(
@@ -21,7 +23,7 @@ def key_numbers(keys: Sequence[Reference]) -> list[int]:
     numbers = []
     for row, key in enumerate(keys):
         try:
-            numbers.append(key_number(key))
+            numbers.append(number_of(key))
         except InvalidArgument as error:
             raise (_in_row(row, error) if len(keys) > 1 else error) from None
     return numbers
@@ -30,7 +32,7 @@ def key_numbers(keys: Sequence[Reference]) -> list[int]:
 def distinct_key_numbers(keys: Sequence[Reference]) -> bytes:
     """Returns the keys as a column of 16 bytes each, or raises InvalidArgument if two are equal."""
     rows: dict[int, int] = {}
-    for row, number in enumerate(key_numbers(keys)):
+    for row, number in enumerate(key_numbers(keys, key_to_pay_with)):
         first = rows.setdefault(number, row)
         if first != row:
             raise InvalidArgument(

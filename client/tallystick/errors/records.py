@@ -77,7 +77,7 @@ class ReferenceConflict(ReferenceUsed):
 
 
 class AmbiguousKey(ReferenceConflict, InvalidArgument):
-    """A key with several spellings, such as `1_23` and `12_3`, was used for a different request."""
+    """A key with several spellings, such as `007` and `7`, was used for a different request."""
 
 
 class CitedNotFound(NotFound, codes="CITED_NOT_FOUND"):

@@ -15,7 +15,7 @@ from tests.cli.commands.payout_files import CLEAN, HEADER, REFUSED, SAME_PAYOUT,
 from tests.earlier_clock import earlier_clock
 from tests.manual import section
 
-from tallystick import AmbiguousKeyWarning, Client, ConnectionFailed, limits
+from tallystick import Client, ConnectionFailed, limits, reference_number
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.resources import payments
 
@@ -119,9 +119,8 @@ def test_a_terminal_asks_first(pay, monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("key", ["\ufeffpay-2", "\xef\xbb\xbfpay-2", '\ufeff"pay-2"'])
-def test_a_row_that_was_paid_with_a_byte_order_mark_is_not_paid_again(pay, key, recwarn):
-    sequence = pay_by_sdk(key, 3 * 10**9)
-    assert all(each.category is AmbiguousKeyWarning for each in recwarn)
+def test_a_row_that_was_paid_with_a_byte_order_mark_is_not_paid_again(pay, key):
+    sequence = pay_by_sdk(reference_number(key), 3 * 10**9)
     ran = pay(CLEAN, "--json")
     assert statuses(ran) == ["PAID", "PAID_BEFORE"]
     assert ran.json["rows"][1]["sequence"] == sequence
@@ -129,9 +128,8 @@ def test_a_row_that_was_paid_with_a_byte_order_mark_is_not_paid_again(pay, key, 
 
 
 @pytest.mark.extended
-@pytest.mark.filterwarnings("ignore::tallystick.AmbiguousKeyWarning")
 def test_a_rare_spelling_is_found_anywhere_in_a_file_that_was_paid(pay, monkeypatch):
-    pay_by_sdk('\ufeff"pay-2"', 3 * 10**9)
+    pay_by_sdk(reference_number('\ufeff"pay-2"'), 3 * 10**9)
     pay_by_sdk("pay-1", TOTAL - 3 * 10**9)
     monkeypatch.setattr(limits, "MAX_KEYS_PER_LOOKUP", 1)
     assert statuses(pay(CLEAN, "--json")) == ["PAID_BEFORE"] * 2
@@ -229,20 +227,14 @@ def test_a_changed_mark_does_not_pay_again(pay):
 
 
 @pytest.mark.extended
-def test_a_key_like_a_paid_one_gets_a_notice_and_a_question(pay, monkeypatch):
+def test_a_key_like_a_paid_one_is_refused(pay):
     assert pay(CLEAN).exit_code == 0
     others = HEADER + "Pay-2,shop,4\nPAY-2,acme.usd,3\npay-3,shop,3\n"
-    assert pay(others, "--dry-run", "--json").json["notices"] == []
-    ran = pay(HEADER + "pay-2 paid,shop,3\n", "--json")
-    assert (ran.exit_code, statuses(ran)) == (0, ["PAID"])
-    assert "resembles 'pay-2'" in ran.json["notices"][0]
-
-    for stream in (sys.stdin, sys.stderr):
-        monkeypatch.setattr(type(stream), "isatty", lambda _: True)
-    monkeypatch.setattr("typer.confirm", decline := Mock(side_effect=KeyboardInterrupt))
-    assert "resembles 'pay-1'" in pay(HEADER + "Pay-1,shop,12.50\n").err
-    assert "1 row may have been paid already" in decline.call_args.args[0]
-    assert received() == TOTAL + 3 * 10**9
+    assert statuses(pay(others, "--dry-run", "--json")) == ["DUE"] * 3
+    for row in ("pay-2 paid,shop,3", "Pay-1,shop,12.50"):
+        ran = pay(f"{HEADER}{row}\n", "--yes")
+        assert (ran.exit_code, "Line 2:" in ran.err) == (2, True)
+    assert received() == TOTAL
 
 
 @pytest.mark.extended
@@ -286,13 +278,12 @@ def test_rows_with_expired_keys_are_not_paid_again(run, tmp_path_factory, monkey
         assert "the account's whole history" in pay(HEADER + "pay-2,shop,1\n").err
 
         monkeypatch.setattr(limits, "MAX_PAGE_RECORDS", 1)
-        monkeypatch.setattr(limits, "MAX_PAYOUT_HISTORY_RECORDS", 1)
-        assert "too many older transfers" in pay(HEADER + "pay-3,shop,1\n").err
+        assert pay(HEADER + "pay-3,shop,1\n").exit_code == 0
         with Client.from_profile(key="alice") as client:
             failure = Mock(side_effect=ConnectionFailed("The archive is unreachable."))
             monkeypatch.setattr(type(client.history), "page", failure)
-        assert "older history cannot be read" in pay(HEADER + "pay-4,shop,1\n").err
-        assert received() == TOTAL + 1 + 4 * 10**9
+        assert pay(HEADER + "pay-4,shop,1\n").exit_code == 5
+        assert received() == TOTAL + 1 + 3 * 10**9
     finally:
         processes.stop_nodes(layout)
 

@@ -66,6 +66,9 @@ def test_a_used_key_is_never_paid_again(payer):
             ("pay-1", None, "#paid:pay-1", refused),
             ("pay-1", same, "pay-1*", refused),
             ("# pay-1", same, "pay-1", refused),
+            ("pay-1", same, "Pay-1", refused),
+            ("pay-1", same, "pay-1-paid", refused),
+            ("pay-1", Transfer(payer.till, payer.shop, 2 * USD), "Pay-1", (0, "PAID PAID", 4)),
         ]
     ):
         payer.used(used, record)
@@ -79,6 +82,10 @@ def test_a_row_whose_key_has_expired_is_found_in_the_history(payer, monkeypatch)
     for row in "pay-1,shop,3", "#pay-1,shop,3", "INV-7,shop,4":
         assert payer.pay(row, "--dry-run") == (2, "", 0), row
     assert payer.pay("pay-1,shop,4", "--dry-run") == (0, "DUE", 0)
+    with Client.from_profile(key="alice") as client:
+        unreachable = Mock(side_effect=ConnectionFailed("The archive is unreachable."))
+        monkeypatch.setattr(type(client.history), "page", unreachable)
+    assert payer.pay("pay-1,shop,3") == (5, "", 0)
 
 
 def test_nothing_is_paid_unless_all_rows_are_valid_and_covered(payer):

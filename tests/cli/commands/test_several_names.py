@@ -48,21 +48,19 @@ def test_one_wrong_name_changes_nothing(run, market, line, said):
 
 
 @pytest.mark.parametrize(
-    ("line", "warning"),
+    ("line", "exit_code", "records"),
     [
-        ("credit till,shop 50,60 USD", "till and shop each get 50.60 USD"),
-        ("credit till,shop 50\uff0c60 USD", "till and shop each get 50.60 USD"),
-        ("mandate give till bob,alice 5,6 USD", "bob and alice each get 5.60 USD"),
-        ("credit till,shop 1,000,000 USD", ""),
-        ("credit till,shop 50.60 USD", ""),
-        ("credit till 50 USD", ""),
+        ("credit till,shop 50,60 USD", 2, 0),
+        ("credit till,shop 50\uff0c60 USD", 2, 0),
+        ("credit till,shop 100,200,300 USD", 2, 0),
+        ("mandate give till bob,alice 5,6 USD", 2, 0),
+        ("credit till,shop 50.60 USD", 0, 2),
+        ("credit till 50,60 USD", 0, 1),
     ],
 )
-@pytest.mark.usefixtures("market")
-def test_an_amount_with_a_part_for_each_name_is_explained(run, line, warning):
-    ran = run(*line.split(), "--json")
-    assert (ran.exit_code, "Warning" in ran.err) == (0, bool(warning)), ran.err
-    assert warning in ran.err
+def test_an_amount_for_several_names_has_no_comma(run, market, line, exit_code, records):
+    before = len(market.ledger.log)
+    assert (run(*line.split()).exit_code, len(market.ledger.log) - before) == (exit_code, records)
 
 
 @pytest.mark.parametrize(

@@ -292,6 +292,8 @@ def test_the_amount_to_settle_adds_up_and_matches_the_windows_bill(labs, cache):
 @pytest.mark.parametrize(
     ("first", "second"),
     [
+        ("'Bank 4711'", "BANK4711"),
+        ("000123", "'000 123'"),
         ("bank-48", "BANK-48"),
         ("BANK-48", "Bank-48"),
         ("RF18539", "'rf18\N{NO-BREAK SPACE}5 39'"),
@@ -299,7 +301,6 @@ def test_the_amount_to_settle_adds_up_and_matches_the_windows_bill(labs, cache):
         ("\N{FULLWIDTH DIGIT FOUR}8", "\N{FULLWIDTH DIGIT FOUR}8"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:An idempotency key has an invisible character")
 def test_a_respelt_reference_records_nothing(labs, first, second):
     labs.settle("b a 61")
     labs.do(received("a", 15, "b", first))
@@ -307,24 +308,21 @@ def test_a_respelt_reference_records_nothing(labs, first, second):
     assert labs.balances() == [46, -46, 0]
 
 
-def test_a_similar_reference_with_another_sender_or_amount_is_a_new_wire(labs):
+def test_a_respelt_reference_with_another_sender_or_amount_is_refused(labs):
     labs.settle("b a 61", "c a 30")
     labs.do(received("a", 15, "b", "ab12"))
     for other in (received("a", 14, "b", "'ab 12'"), received("a", 15, "c", "AB12")):
-        warning = labs.do(other).err
-        assert "another spelling of this reference, for 15.00 DUE from b.due" in warning
-    assert "Already recorded" in labs.do(received("a", 15, "b", "AB12")).out
-    assert labs.balances() == [47, -32, -15]
-    labs.do(re.search("`tallystick (refund .*?)`", warning)[1])
-    assert labs.balances() == [62, -32, -30]
+        labs.refused(other)
+    assert labs.balances() == [76, -46, -30]
 
 
-def test_a_repeat_reports_the_record_with_its_own_spelling(labs):
+@pytest.mark.parametrize("stored", ["bank4711", "'Bank 4711'"])
+def test_a_wire_that_is_stored_as_it_was_typed_is_found(labs, stored):
     labs.settle("b a 61")
-    labs.do(received("a", 15, "b", "ab12"))
-    second = labs.do("transfer a.due b.due 15 DUE --idempotency-key AB12 --json").json
-    repeat = labs.do(f"{received('a', 15, 'b', 'AB12')} --json").json
-    assert repeat["sequence"] == second["receipt"]["sequence"]
+    labs.do(f"transfer a.due b.due 15 DUE --idempotency-key {stored}")
+    assert labs.do(received("a", 15, "b", "'Bank 4711'") + " --json").json["replayed"]
+    labs.refused(received("a", 14, "b", "'Bank 4711'"))
+    assert labs.balances() == [46, -46, 0]
 
 
 def test_a_repeat_is_found_on_a_later_page_of_the_history(labs, monkeypatch):
@@ -339,8 +337,8 @@ def test_a_wire_that_was_corrected_under_another_spelling_is_not_to_be_recorded_
     labs.settle("b a 61")
     wrong = labs.do(f"{received('a', 51, 'b', 'ab12')} --json").json["sequence"]
     labs.do(f"refund {wrong} 51 DUE -k b")
-    assert "spelling" not in labs.do(received("a", 15, "b", "AB12")).err
-    assert "Already recorded" in labs.do(received("a", 15, "b", "ab12")).out
+    labs.refused(received("a", 15, "b", "AB12"))
+    labs.do(received("a", 15, "b", "ab12-corrected"))
     assert labs.balances() == [46, -46, 0]
 
 
@@ -374,10 +372,10 @@ def test_a_recipient_without_credit_is_sent_to_the_clearing_house(labs):
 
 
 @pytest.mark.parametrize("reference", ["'0 0'", "'- 5'"])
-def test_a_spelling_that_is_no_key_matches_nothing(labs, reference):
+def test_a_reference_that_is_no_key_is_refused(labs, reference):
     labs.settle("b a 61")
-    labs.do("transfer a.due b.due 15 DUE", received("a", 15, "b", reference))
-    assert labs.balances() == [31, -31, 0]
+    labs.refused(received("a", 15, "b", reference))
+    assert labs.balances() == [61, -61, 0]
 
 
 @pytest.fixture

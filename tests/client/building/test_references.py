@@ -1,5 +1,6 @@
 """References can be texts, which map to stable numbers."""
 
+import re
 from functools import partial
 from pathlib import Path
 from uuid import UUID
@@ -8,14 +9,13 @@ import pytest
 from tests.cli.commands.command_line import cluster, market, run
 
 from tallystick import (
-    AmbiguousKeyWarning,
     Client,
     InvalidArgument,
     ReferenceUsed,
     Transfer,
     reference_number,
 )
-from tallystick.building.references import key_number
+from tallystick.building.references import key_number, key_to_pay_with
 from tallystick_ledger.ids import HoldId
 from tallystick_ledger.proofs.cross_ledger import reference_of
 
@@ -39,22 +39,38 @@ def test_bytes_are_opaque_and_a_uuid_is_its_string():
     assert reference_number(UUID(int=7)) == reference_number(str(UUID(int=7))) != 7
 
 
-@pytest.mark.parametrize("key", ["1_23", "0123", "+123", "123.0", " 123", "order\n"])
-def test_a_key_with_ignored_characters_gets_a_warning(key):
-    with pytest.warns(AmbiguousKeyWarning):
-        assert key_number(key) == reference_number(key)
+@pytest.mark.parametrize("key", ["1_23", "+123", "123.0", " 12_3\n"])
+def test_a_number_with_other_characters_than_digits_pays_nothing_but_is_looked_up(key):
+    with pytest.raises(InvalidArgument) as caught:
+        key_to_pay_with(key)
+    assert re.findall(r"reference_number\D+(\d+)", caught.value.advice) == ["123"]
+    assert key_number(key) == 123
 
 
 @pytest.mark.parametrize("key", ["\ufeffdec-1", "dec\u200b-1", "dec\u00a01", "dec-\x001"])
-def test_a_key_with_an_invisible_character_gets_a_warning_and_keeps_its_number(key):
-    with pytest.warns(AmbiguousKeyWarning, match="invisible"):
-        assert key_number(key) == reference_number(key.encode())
+def test_a_key_with_an_invisible_character_pays_nothing_and_keeps_its_number(key):
+    with pytest.raises(InvalidArgument):
+        key_to_pay_with(key)
+    assert key_number(key) == reference_number(key.encode())
 
 
-@pytest.mark.filterwarnings("error")
-def test_other_keys_get_no_warning():
-    for key in (123, "123", "a_1", "订单 1", "1.5", "1-23", b"1_23", UUID(int=1), "9_" * 39 + "9"):
-        key_number(key)
+def test_ordinary_keys_pay():
+    assert {*map(key_to_pay_with, (123, "123", "000123", " 123\n"))} == {123}
+    assert key_to_pay_with("pi_3Nx\r\n") == PI_3NX
+    for key in ("a_1", "订单 1", "1.5", "1-23", b"1_23", UUID(int=1), "9_" * 39 + "9"):
+        assert key_to_pay_with(key) == reference_number(key)
+
+
+@pytest.mark.usefixtures("market")
+def test_a_payment_with_a_refused_key_is_repeated_by_its_number():
+    with Client.from_profile(Path(), key="alice") as client:
+        client.payments.transfer("till", "shop", 5, idempotency_key=456)
+        with pytest.raises(InvalidArgument):
+            client.payments.transfer("till", "shop", 5, idempotency_key="45_6", replay=True)
+        with pytest.raises(InvalidArgument):
+            client.payments.transfer_many(["till"], ["shop"], [5], idempotency_keys=["7_8"])
+        with pytest.raises(ReferenceUsed):
+            client.payments.transfer("till", "shop", 5, idempotency_key=reference_number("45_6"))
 
 
 @pytest.mark.parametrize("key", [0, -1, 2**128, True, 1.0, None, ("a",)])

@@ -32,7 +32,7 @@ from tallystick_cli.support.options import AmountArgument, Options, receipt_data
 from tallystick_cli.support.output import Report, json_amounts, json_fields
 from tallystick_cli.support.posted_records import amount_posted, try_read
 from tallystick_cli.support.session import Session, issuer_matcher
-from tallystick_cli.support.several_names import report_each, split_names, warn_of_amount_list
+from tallystick_cli.support.several_names import report_each, split_names
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
 from tallystick_ledger.netting import payments
@@ -77,7 +77,6 @@ def admit(
         with suppress(AccessDenied):
             fetch_state(opened, unit_id)
         steps = opened.parse_in_unit(maximum, unit_id, f"The account {names[0]} holds").steps
-        warn_of_amount_list(names, maximum, opened.format_amount(steps, unit_id))
         report_each(options, "accounts", members, partial(_admit, opened, unit_id, steps))
 
 

@@ -6,12 +6,11 @@ wire. All checks are made here, before it is sent.
 
 import re
 import unicodedata
-from contextlib import suppress
 from typing import Annotated, Final
 
 import typer
 
-from tallystick.building.references import key_number, reference_number
+from tallystick.building.references import key_to_pay_with, reference_number
 from tallystick.errors import FundsRefused, InvalidArgument
 from tallystick.reading.netting_state import position_of
 from tallystick.reading.posting import Posting, Side
@@ -59,7 +58,7 @@ def received(
 
     The sender must owe you at least this amount, rounded up to a cent. The rest stays open.
     """
-    key = key_number(reference)
+    key = key_to_pay_with(_canonical(reference))
     with options.session(sends=True, owner=account) as opened:
         own = opened.book.account(account)
         debts = _read_own_debts(opened, own)
@@ -85,7 +84,7 @@ def received(
                 raise
             sequence, at_ns, is_repeat = receipt.sequence, receipt.timestamp_ns, receipt.replayed
             owed = _owed_afterwards(opened, own, other, sequence, owed - steps)
-            _warn_of_similar_wire(opened, debts, reference, other, steps, sequence)
+            _warn_of_equal_wire(opened, debts, other, steps, sequence)
         wire = f"{opened.format_for(steps, own)} from {opened.book.account_name(other)}"
         remaining = describe_debt(opened, debts.row, other, owed)
     did = f"Already recorded at {moment(at_ns)}, and not again:" if is_repeat else "Recorded"
@@ -142,28 +141,21 @@ def _owed_afterwards(
     return owed
 
 
-def _warn_of_similar_wire(
-    opened: Session, debts: OpenDebts, reference: str, sender: AccountId, steps: int, sequence: int
+def _warn_of_equal_wire(
+    opened: Session, debts: OpenDebts, sender: AccountId, steps: int, sequence: int
 ) -> None:
-    """Warns if the new record `sequence` may repeat a wire, with one mistyped argument.
+    """Warns if the new record `sequence` may repeat a wire, with a mistyped reference.
 
     `debts` was read before the new record, and so lacks it.
     """
-    spellings, equal = _spellings(reference), _latest_equal_wire(opened, debts, sender, steps)
-    respelt = [x for x in _unrefunded(debts, _records(debts)) if x.reference in spellings]
+    equal = _latest_equal_wire(opened, debts, sender, steps)
     settlements = [each.sequence for each in debts.postings if each.cause == Cause.NETTING.name]
-    if respelt:
-        earlier = respelt[0]
-        likeness = f"another spelling of this reference, for {_describe(opened, debts, earlier)}"
-    elif equal and equal.sequence > settlements[-1]:  # equal wires in different months are usual
-        earlier, likeness = equal, "the same sender and amount, with another reference"
-    else:
-        return
-    _warn(
-        f"Record {earlier.sequence} has {likeness}. If only one wire has arrived, its sender "
-        "undoes the new record with "
-        f"`tallystick refund {sequence} {opened.format_amount(steps, debts.row.unit)}`."
-    )
+    if equal and equal.sequence > settlements[-1]:  # equal wires in different months are usual
+        _warn(
+            f"Record {equal.sequence} has the same sender and amount, with another reference. If "
+            "only one wire has arrived, its sender undoes the new record with "
+            f"`tallystick refund {sequence} {opened.format_amount(steps, debts.row.unit)}`."
+        )
 
 
 def _describe(opened: Session, debts: OpenDebts, record: Posting) -> str:
@@ -231,19 +223,18 @@ def _find_earlier(
 ) -> Posting | None:
     """Returns the transfer that has already recorded this wire, or None if there is none.
 
-    It searches the account's history, because the ledger's idempotency keys expire. A transfer
-    under another spelling of the reference counts only if it has this sender and amount.
+    It searches the account's history, because the ledger's idempotency keys expire.
 
     Raises:
         InvalidArgument: The reference belongs to another wire, or to one that was refunded.
     """
-    key, spellings = reference_number(reference), _spellings(reference)
-    exact = [each for each in _records(debts) if each.reference == key]
+    spellings = _spellings(reference)
+    uses = [each for each in _records(debts) if each.reference in spellings]
     equal = [x for x in _equal_wires(opened, debts, sender, wired) if x.reference in spellings]
     # A recorded wire comes before any refusal, whose advice would record it a second time.
     if recorded := _unrefunded(debts, equal):
-        return next((each for each in recorded if each in exact), recorded[0])
-    for use in exact or equal:
+        return recorded[0]
+    for use in uses:
         if refunds := [each for each in debts.postings if each.cited == use.sequence]:
             advice = "To record the wire again, use a new reference."
             if left := use.amount - sum(each.amount for each in refunds):
@@ -256,8 +247,8 @@ def _find_earlier(
                 f"{refunds[0].sequence} has refunded it. Nothing was recorded.",
                 advice=advice,
             )
-    if exact:
-        first = exact[0]
+    if uses:
+        first = uses[0]
         raise InvalidArgument(
             f"Record {first.sequence} already has this reference, for "
             f"{_describe(opened, debts, first)}. Nothing was recorded.",
@@ -267,19 +258,21 @@ def _find_earlier(
     return None
 
 
+def _canonical(reference: str) -> str:
+    """Returns the spelling under which a wire is recorded: NFKC, in upper case, without spaces."""
+    return "".join(unicodedata.normalize("NFKC", reference).split()).upper()
+
+
 def _spellings(reference: str) -> set[int]:
     """Returns the keys of a reference as it is, in NFKC, without spaces, and in either case.
 
-    The ledger stores only a hash of each reference. So a record that has spaces, mixed case or
-    full-width characters is found only by a reference that has them too.
+    The ledger stores only a hash. A wire that `transfer` or a release up to 0.12.0 has recorded has
+    the hash of the reference as it was typed.
     """
     texts = {reference, unicodedata.normalize("NFKC", reference)}
     texts |= {"".join(each.split()) for each in texts}
-    keys = set[int]()
-    for text in texts | {each.lower() for each in texts} | {each.upper() for each in texts}:
-        with suppress(InvalidArgument):  # such as `- 5`, which has become a negative number
-            keys.add(reference_number(text))
-    return keys - {0}  # a transfer without a reference has 0
+    texts |= {each.lower() for each in texts} | {each.upper() for each in texts}
+    return {*map(reference_number, texts)}
 
 
 def _records(debts: OpenDebts) -> list[Posting]:

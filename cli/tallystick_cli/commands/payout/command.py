@@ -219,7 +219,6 @@ def _check_due_rows(
         )
     _find_look_alikes(opened, payer, file, due)
     check_history(opened, payer, file, due)
-    file.notices += (x for line, x in sorted(file.look_alikes.items()) if line not in file.problems)
     file.problems = dict(sorted(file.problems.items()))
 
 
@@ -313,8 +312,7 @@ def _confirm(
     if not options.as_json:
         typer.echo(for_terminal(f"To pay from {name}: {rows}, {payer.format(total)}."), err=True)
     if opened.asks and sys.stdin.isatty() and sys.stderr.isatty():
-        repeated = f"{counted(len(file.look_alikes), 'row')} may have been paid already. Pay again?"
-        typer.confirm(repeated if file.look_alikes else "Continue?", abort=True, err=True)
+        typer.confirm("Continue?", abort=True, err=True)
 
 
 def _pay(

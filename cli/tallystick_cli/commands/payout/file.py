@@ -52,7 +52,6 @@ class PayoutFile:
         problems: Why nothing may be paid.
         unstable_keys: The keys that a spreadsheet could change. Each has a problem too.
         doubts: Problems that apply unless the ledger has already paid the row as it was read.
-        look_alikes: A warning for each unpaid row that a similar key seems to have paid.
         notices: What the user should know before paying.
     """
 
@@ -60,14 +59,15 @@ class PayoutFile:
     problems: dict[int, str] = field(default_factory=dict)
     unstable_keys: dict[int, str] = field(default_factory=dict)
     doubts: dict[int, str] = field(default_factory=dict)
-    look_alikes: dict[int, str] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
 
     def add_look_alike(self, row: PayoutRow, paid_key: str, sequence: int | None) -> None:
-        self.look_alikes[row.line] = (
-            f"Warning: the key {quote(row.key)} in line {row.line} resembles {quote(paid_key)}, "
-            f"with which record {sequence} paid the same amount to the same payee. An edited key "
-            "is a new payment."
+        """Refuses a row that a similar key seems to have paid, unless it has another problem."""
+        self.problems.setdefault(
+            row.line,
+            f"The key {quote(row.key)} resembles {quote(paid_key)}, with which record {sequence} "
+            "paid the same amount to the same payee. If that is this payment, restore its key or "
+            "delete the row. Give a further payment a key with another number.",
         )
 
 

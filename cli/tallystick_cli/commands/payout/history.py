@@ -1,10 +1,8 @@
 """Searches the payer's history for rows that were paid before the ledger forgot their keys."""
 
 import re
-import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from tallystick import limits
 from tallystick.building.references import reference_number
@@ -25,10 +23,6 @@ from tallystick_cli.support.session import Session
 from tallystick_ledger.records import Kind, Transfer
 
 _SimilarKeys = defaultdict[int, list[tuple[PayoutRow, str]]]  # by reference
-_ADVICE: Final = (
-    "A row that was paid earlier would be paid again. Delete old rows, or look them up: "
-    "tallystick history ACCOUNT --reference KEY"
-)
 
 
 def has_paid(record: object, payer: Payer, row: PayoutRow) -> bool:
@@ -55,10 +49,13 @@ def similar_keys_of(due: Sequence[PayoutRow]) -> list[tuple[PayoutRow, str]]:
 def check_history(
     opened: Session, payer: Payer, file: PayoutFile, due: Sequence[PayoutRow]
 ) -> None:
-    """Adds a problem to `file` for each row that an old transfer paid, and a notice of the period.
+    """Adds a problem to `file` for each row that an old transfer paid.
 
     Does nothing if the account is younger than the retained keys. Call this after the lookup of the
     keys, so that a key which expires meanwhile is found by one of the two.
+
+    Raises:
+        TallystickError: The history cannot be read.
     """
     covered_ns = opened.client.payments.find(due[0].key).complete_since_ns
     try:
@@ -69,19 +66,13 @@ def check_history(
             similar[reference_number(key)].append((row, key))
         for page in _transfers_before(opened, payer, covered_ns):
             _find_paid_rows(page, rows, similar, payer, file)
-            covered_ns = page.records[-1].timestamp_ns if page.records else covered_ns
-            if not page.page_token:
-                file.notices.append(
-                    "Checked the keys against the account's whole history, including all "
-                    f"transfers since {moment(covered_ns)}."
-                )
-                return
-        cause = "the account has too many older transfers."
     except TallystickError as error:
-        cause = f"older history cannot be read. {error.details}"
-    file.notices.append(
-        f"Warning: checked the keys only since {moment(covered_ns)}, because {cause} {_ADVICE}"
-    )
+        error.details = (
+            f"Nothing was paid, because the ledger may have forgotten keys from before "
+            f"{moment(covered_ns)}, and the history cannot be searched for them. {error.details}"
+        )
+        raise
+    file.notices.append("Checked the keys against the account's whole history.")
 
 
 def _rows_by_reference(due: Sequence[PayoutRow]) -> dict[int, PayoutRow]:
@@ -103,12 +94,11 @@ def _has_records_before(opened: Session, payer: Payer, until_ns: int) -> bool:
 
 
 def _transfers_before(opened: Session, payer: Payer, until_ns: int) -> Iterator[RecordPage]:
-    """Yields pages of transfers, newest first, until the limit on records or on time is reached."""
+    """Yields pages of transfers, newest first."""
     wanted = HistoryFilter((Kind.TRANSFER,), Outcome.EXECUTED, until_ns=until_ns)
-    deadline_s = time.monotonic() + limits.MAX_PAYOUT_HISTORY_S
     token, count = b"", 0
     with progress("searching old transfers") as update:
-        while count < limits.MAX_PAYOUT_HISTORY_RECORDS and time.monotonic() < deadline_s:
+        while True:
             page = opened.client.history.page(
                 payer.account, wanted=wanted, page_size=limits.MAX_PAGE_RECORDS, page_token=token
             )
