@@ -11,6 +11,7 @@ The hierarchy:
     │   └── UnknownRulesError          its rules version is newer than this release
     ├── RowError (ValueError)          invalid state row, result, effect or leaf
     ├── ProofError (ValueError)        invalid proof, note, checkpoint or receipt
+    │   ├── RefusedRecordError         a valid receipt of a refusal; has `code`
     │   └── UnknownNodesError          signed by nodes that the verifier does not know
     ├── TokenError (ValueError)        a read token that is invalid for its call
     └── SavedTextError (ValueError)    invalid user-supplied file; has `line` and `column`
@@ -66,6 +67,16 @@ class RowError(LedgerError, ValueError):
 
 class ProofError(LedgerError, ValueError):
     """A proof, receipt or checkpoint is malformed or fails verification."""
+
+
+class RefusedRecordError(ProofError):
+    """A receipt is valid, and proves that the ledger refused its record with `code`."""
+
+    def __init__(self, code: Code) -> None:
+        super().__init__(
+            f"the ledger refused the receipt's record ({code.name}), so it paid nothing"
+        )
+        self.code = code
 
 
 class UnknownNodesError(ProofError):

@@ -146,7 +146,7 @@ def _has_offers(cached: _CachedOffers) -> bool:
 
 def _verify(receipt: SignedReceipt, history: History) -> None:
     endorsement = history.verify(receipt)
-    endorsement.require(history.at(endorsement.checkpoint.size).majority)
+    endorsement.require_quorum(history.at(endorsement.checkpoint.size).majority)
 
 
 def _describe_error(cause: object) -> str:

@@ -4,13 +4,13 @@
 
 A rate card stays in effect until it is superseded, so republishing changed prices would leave two
 cards, and buyers would pick the cheaper one. A new card therefore automatically supersedes the
-provider's card that has the same unit and provider name and whose models it covers. The result
-lists any overlapping cards that remain in effect.
+provider's card that has the same unit and provider name and whose models the list covers. If
+another such card would still price one of the models, nothing is published.
 """
 
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +29,7 @@ from tallystick.prices.ledger_records import (
     parts_of,
 )
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard
+from tallystick.resources._superseding import WantedCard, choose_superseded
 from tallystick.resources.base import Resource
 from tallystick.resources.cards import DEFAULT_NOTICE_S, LINES_PER_ENVELOPE, Cards
 from tallystick.resources.confirmed_reads import learn_unit
@@ -37,6 +38,7 @@ from tallystick.texts.id_resolution import Party
 from tallystick.texts.name_validation import each_text
 from tallystick_ledger.ids import NO_ID, NS_PER_S, CardId, NameId, TimestampNs, UnitId
 from tallystick_ledger.records import NameKind
+from tallystick_ledger.state_rows import CardRow
 
 NO_CARD: Final = CardId(NO_ID)
 _LOG: Final = logging.getLogger(__name__)
@@ -53,7 +55,6 @@ class PublishedCard:
         effective_from_ns: When the card takes effect.
         is_new: True if this call published it, or False if an identical card already existed.
         supersedes: The card that it replaces, or zero if none.
-        beside: The provider's other cards that remain in effect for any of these models.
     """
 
     card: CardId
@@ -62,7 +63,6 @@ class PublishedCard:
     effective_from_ns: int
     is_new: bool
     supersedes: CardId = NO_CARD
-    beside: list[ListedCard] = field(default_factory=list)
 
 
 class PriceLists(Resource):
@@ -119,7 +119,7 @@ class PriceLists(Resource):
         Raises:
             InvalidArgument: A model is not in the catalog, or a price is unreadable or looks
                 wrong. Or the unit needs a rate, has too few decimals, or is not in the address
-                book.
+                book. Or another card of the provider would still price one of the models.
             PriceError: The catalog cannot be read, or does not list the provider.
             CardRefused: The notice is too short.
         """
@@ -204,47 +204,66 @@ class _PriceListPublisher:
             if card is not cards[0]:
                 left_s = (card.effective_from_ns - self.connection.time_in(0)) / NS_PER_S
                 then = replace(self, seconds=max(self.seconds, left_s), supersedes=NO_CARD)
-            for each, part in zip(listed, parts, strict=True):
-                made.append(await then.publish(each, part, mark))
+            made += await then.publish_list(listed, parts, mark)
         return made
 
-    async def publish(
-        self, card: LedgerCard, models: list[str], mark: tuple[NameId, ...]
-    ) -> PublishedCard:
-        """Publishes one rate card, unless an identical one is already published.
+    async def publish_list(
+        self, cards: Sequence[LedgerCard], parts: list[list[str]], mark: tuple[NameId, ...]
+    ) -> list[PublishedCard]:
+        """Publishes the cards that take effect together, except those that are published already.
 
-        Args:
-            card: The card's price lines.
-            models: The models that it prices.
-            mark: The marker meter for the provider name, if one is needed.
+        `parts` has each card's models, and `mark` the provider name's marker meter, if needed.
+        """
+        begins_ns = self.connection.time_in(self.seconds)
+        identical = [await self._find_identical(each, mark, begins_ns) for each in cards]
+        wanted = [
+            WantedCard({line.model for line in card.lines}, row)
+            for card, row in zip(cards, identical, strict=True)
+        ]
+        own = await self._effective_cards(begins_ns)
+        superseded = choose_superseded(wanted, own, self.sold_as, self.supersedes)
+        made = []
+        for card, models, there, old in zip(cards, parts, identical, superseded, strict=True):
+            if there is None:
+                made.append(await self._publish(card, models, mark, old))
+            else:
+                count, from_ns = len(card.lines), there.effective_from_ns
+                made.append(
+                    PublishedCard(there.card, models, count, from_ns, False, there.supersedes)
+                )
+        return made
+
+    async def _find_identical(
+        self, card: LedgerCard, mark: tuple[NameId, ...], at_ns: TimestampNs
+    ) -> CardRow | None:
+        """Returns the signer's card that has the same prices at `at_ns`, or None.
 
         Raises:
-            InvalidArgument: An identical card exists, but does not supersede the requested card.
+            InvalidArgument: That card does not supersede the requested card.
         """
-        meters, count = (*card.length_meters, *mark), len(card.lines)
-        begins_ns = self.connection.time_in(self.seconds)
         there = await self._cards.find(
             self.unit,
             card.lines,
-            length_meters=meters,
-            at_ns=begins_ns,
+            length_meters=(*card.length_meters, *mark),
+            at_ns=at_ns,
             signer=self.signer,
             deadline_s=self.deadline_s,
         )
-        if there is not None:
-            if self.supersedes not in {NO_CARD, there.supersedes}:
-                raise InvalidArgument(
-                    f"Card {there.card.hex()} already has these exact prices, but does not "
-                    f"supersede {self.supersedes.hex()}.",
-                    advice=f"Withdraw the old card: tallystick card end {self.supersedes.hex()}",
-                )
-            from_ns = there.effective_from_ns
-            return PublishedCard(there.card, models, count, from_ns, False, there.supersedes)
-        old, beside = await self._superseded_cards({line.model for line in card.lines}, begins_ns)
+        if there is not None and self.supersedes not in {NO_CARD, there.supersedes}:
+            raise InvalidArgument(
+                f"Card {there.card.hex()} already has these exact prices, but does not "
+                f"supersede {self.supersedes.hex()}.",
+                advice=f"Withdraw the old card: tallystick card end {self.supersedes.hex()}",
+            )
+        return there
+
+    async def _publish(
+        self, card: LedgerCard, models: list[str], mark: tuple[NameId, ...], old: CardId
+    ) -> PublishedCard:
         created = await self._cards.publish(
             self.unit,
             card.lines,
-            length_meters=meters,
+            length_meters=(*card.length_meters, *mark),
             effective_in_s=self.seconds,
             supersedes=old,
             signer=self.signer,
@@ -252,30 +271,7 @@ class _PriceListPublisher:
         )
         (row,) = await self._cards.get([created.id], signer=self.signer, deadline_s=self.deadline_s)
         begins_at_ns = 0 if row is None else row.effective_from_ns
-        return PublishedCard(created.id, models, count, begins_at_ns, True, old, beside)
-
-    async def _superseded_cards(
-        self, priced: set[NameId], begins_ns: TimestampNs
-    ) -> tuple[CardId, list[ListedCard]]:
-        """Returns the rate card that the new card supersedes, and other cards that price the same
-        models.
-        """
-        own = await self._effective_cards(begins_ns)
-        same = [card for card in own if priced & set(card.models)]
-        if self.supersedes != NO_CARD:
-            return self.supersedes, [each for each in same if each.row.card != self.supersedes]
-        covered = [
-            card
-            for card in same
-            if priced >= set(card.models)
-            and card.providers == (self.sold_as,)
-            and not card.row.superseded_from_ns
-        ]
-        # A withdrawal card sells nothing, so superseding it frees its slot.
-        spent = [card for card in own if card.is_end and not card.row.superseded_from_ns]
-        ended = next(iter(covered or spent), None)
-        rest = [card for card in same if card is not ended]
-        return NO_CARD if ended is None else ended.row.card, rest
+        return PublishedCard(created.id, models, len(card.lines), begins_at_ns, True, old)
 
     async def _effective_cards(self, at_ns: TimestampNs) -> list[ListedCard]:
         """Returns the signer's rate cards in this unit that have not been superseded as of `at_ns`,

@@ -144,7 +144,7 @@ class History:
         for step in steps:
             membership = history.newest
             needed = membership.majority if quorum is None else min(quorum, len(membership.voters))
-            step.verify(self.genesis, membership).require(needed)
+            step.verify(self.genesis, membership).require_quorum(needed)
             if step.outcome != Result():
                 raise ProofError("a membership change in the file was rejected by the ledger")
             history = history.after(decode(step.record), step.sequence, step.leaf_index + 1)
@@ -170,7 +170,7 @@ class History:
         """
         endorsement = self.check(receipt.checkpoint)
         receipt.verify(self.genesis, self.at(endorsement.checkpoint.size))
-        return endorsement
+        return replace(endorsement, code=receipt.outcome.code)
 
     def without_strangers(self, note: Note) -> Note:
         """Returns the checkpoint with only the signatures of nodes that were members at its log

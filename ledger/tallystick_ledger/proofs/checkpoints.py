@@ -22,7 +22,8 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.errors import FieldError, ProofError, UnknownNodesError
+from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import FieldError, ProofError, RefusedRecordError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import NS_PER_S, require_length, require_uint
@@ -84,6 +85,7 @@ class Endorsement:
         node_count: Number of voters at the checkpoint's log size.
         has_unknown: Whether the note also has signatures for this ledger from unknown keys, which
             suggests that nodes have joined. See `History.check`.
+        code: For a receipt, the result of its record.
     """
 
     checkpoint: Checkpoint
@@ -91,8 +93,20 @@ class Endorsement:
     cosigners: frozenset[int]
     node_count: int
     has_unknown: bool = False
+    code: Code = Code.OK
 
     def require(self, quorum: int | None = None) -> None:
+        """Like `require_quorum`, and also requires that a receipt's record was executed.
+
+        Raises:
+            ProofError: Too few nodes cosigned.
+            RefusedRecordError: Enough nodes cosigned, and the ledger refused the record.
+        """
+        self.require_quorum(quorum)
+        if self.code is not Code.OK:
+            raise RefusedRecordError(self.code)
+
+    def require_quorum(self, quorum: int | None = None) -> None:
         """Raises `ProofError` unless at least `quorum` voters signed the checkpoint. `quorum`
         defaults to all voters.
 

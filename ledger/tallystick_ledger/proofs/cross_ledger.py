@@ -109,7 +109,7 @@ def verify_crossing(
         ledger_id = ledger_of(receipt)
         if ledger_id not in known:
             raise ProofError(f"a receipt is from the unknown ledger {ledger_id.hex()}")
-        known[ledger_id].verify(receipt).require(quorum)
+        known[ledger_id].verify(receipt).require_quorum(quorum)
     is_reversed = isinstance(_record(other), Capture)
     return check_crossing(other, one) if is_reversed else check_crossing(one, other)
 

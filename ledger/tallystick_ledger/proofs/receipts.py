@@ -224,7 +224,8 @@ class SignedReceipt:
             roster: The membership that may sign, or None for the genesis nodes.
 
         Returns:
-            The checkpoint's signers. Call `require` on the result to enforce a quorum.
+            The checkpoint's signers. Call `require` on the result to enforce a quorum, and that
+            the ledger has executed the record.
 
         Raises:
             ProofError: Verification failed.
@@ -235,7 +236,7 @@ class SignedReceipt:
         tree = endorsement.checkpoint
         leaf_hash = self.leaf.leaf_hash()
         merkle.verify_inclusion(leaf_hash, self.leaf_index, tree.size, self.log_path, tree.root)
-        return endorsement
+        return replace(endorsement, code=self.outcome.code)
 
     def _check_record(self, genesis: Genesis) -> None:
         try:

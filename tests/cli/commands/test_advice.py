@@ -9,6 +9,9 @@ from tests.client.memory_ledger import MemoryLedger
 
 from tallystick import Client, InvalidArgument, RecordRefused, parse_usage
 from tallystick.prices import Unpriced
+from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import ProofError, RefusedRecordError
+from tallystick_ledger.governance.members_file import History
 
 __all__ = ["at_once", "cluster", "market", "run"]
 
@@ -88,8 +91,16 @@ def test_verify_ends_with_the_refusal_of_a_payment(do, run, market):
     assert run("verify", "paid", "--quorum", "1").out.endswith("\nVerified.\n")
     for files in (["refused"], ["refused", "refused"]):
         ran = run("verify", *files, "--quorum", "1")
-        assert (ran.exit_code, "Verified" in ran.out) == (0, False), ran.err
+        assert (ran.exit_code, "Verified" in ran.out) == (3, False), ran.err
         assert ran.out.endswith(f"record {refused} (INSUFFICIENT_FUNDS), so it paid nothing.\n")
+    receipt, history = MemoryLedger.receipt(market, refused), History.from_genesis(market.genesis)
+    for endorsement in receipt.verify(market.genesis), history.verify(receipt):
+        with pytest.raises(RefusedRecordError) as caught:
+            endorsement.require(1)
+        assert caught.value.code is Code.INSUFFICIENT_FUNDS
+        with pytest.raises(ProofError) as unproved:
+            endorsement.require(99)
+        assert type(unproved.value) is ProofError
 
 
 @pytest.mark.thorough

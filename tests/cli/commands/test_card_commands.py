@@ -10,6 +10,7 @@ from tests.cli.commands.command_line import ACME, Run, cluster, market, run
 
 from tallystick import Client
 from tallystick.errors import InvalidArgument
+from tallystick.resources import price_lists
 
 pytestmark = pytest.mark.thorough
 
@@ -54,19 +55,47 @@ def test_price_change_supersedes_the_previous_card(run: Run) -> None:
     assert (again["card"], again["new"]) == (first["card"], False)
     (second,) = publish(run, {"m": ACME | {"input_cost_per_token": 3e-6}})["cards"]
     assert second["supersedes"] == first["card"]
-    assert not second["beside"]
     old = run("card", "show", first["card"], "-k", "alice", "--json").json
     assert old["superseded_from_ns"] == second["effective_from_ns"]
 
 
-@pytest.mark.extended
-def test_card_with_more_models_stays_in_force_and_is_reported(run: Run) -> None:
+@pytest.mark.parametrize("cure", ["list", "supersede", "end"])
+def test_a_price_rise_is_refused_while_an_old_card_would_undercut_it(run: Run, cure: str) -> None:
     (both,) = publish(run, {"m": ACME, "n": ACME})["cards"]
-    Path("book.json").write_text(json.dumps({"m": ACME | {"input_cost_per_token": 3e-6}}))
-    said = run("card", "publish", "--from", "book.json", "--provider", "acme", "-k", "bob").out
-    assert f"still in force  {both['card']} of acme: m, n" in said
-    assert "tallystick card end CARD" in said
-    assert set(states(run).values()) == {"later"}
+    raised = {"m": ACME | {"input_cost_per_token": 3e-6}}
+    assert f"--supersedes {both['card']}" in refused(run, raised)
+    assert [*states(run)] == [both["card"]]
+    if cure == "end":
+        assert run("card", "end", both["card"], "-k", "bob").exit_code == 0
+    more = ("--supersedes", both["card"]) if cure == "supersede" else ()
+    (new,) = publish(run, raised | ({"n": ACME} if cure == "list" else {}), *more)["cards"]
+    old = run("card", "show", both["card"], "-k", "alice", "--json").json
+    assert 0 < int(old["superseded_from_ns"]) <= int(new["effective_from_ns"])
+
+
+def test_a_list_of_several_cards_is_published_whole_or_not_at_all(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(price_lists, "parts_of", lambda _card, models, _lines: pairs(models))
+    old = {each["card"] for each in publish(run, dict.fromkeys("bcde", ACME))["cards"]}
+    raised = ACME | {"input_cost_per_token": 3e-6}
+    refused(run, dict.fromkeys("bcd", raised))
+    assert states(run).keys() == old
+    new = publish(run, dict.fromkeys("abcde", raised))["cards"]
+    assert {each["supersedes"] for each in new} == {*old, None}
+
+
+def pairs(models: list[str]) -> list[list[str]]:
+    return [models[start : start + 2] for start in range(0, len(models), 2)]
+
+
+def test_a_card_whose_end_is_scheduled_blocks_earlier_prices(run: Run) -> None:
+    prices = [{"m": ACME | {"input_cost_per_token": each}} for each in (1e-6, 2e-6, 3e-6)]
+    publish(run, prices[0])
+    publish(run, prices[1], "--in", "3600")
+    assert not publish(run, prices[0])["cards"][0]["new"]
+    assert "--in" in refused(run, prices[2])
+    assert publish(run, prices[2], "--in", "3700")["cards"][0]["new"]
 
 
 @pytest.mark.extended
@@ -77,8 +106,10 @@ def test_supersedes_option_is_never_ignored(run: Run) -> None:
         run, {"n": ACME}, "--supersedes", first["card"]
     )
     changed = {"n": ACME | {"input_cost_per_token": 3e-6}}
+    assert other["card"] in refused(run, changed, "--supersedes", first["card"])
+    changed = {"o": ACME}
     (third,) = publish(run, changed, "--supersedes", first["card"])["cards"]
-    assert (third["supersedes"], third["beside"]) == (first["card"], [other["card"]])
+    assert third["supersedes"] == first["card"]
     (again,) = publish(run, changed, "--supersedes", first["card"])["cards"]
     assert (again["card"], again["new"]) == (third["card"], False)
 
@@ -144,7 +175,7 @@ def test_cards_under_different_provider_names_are_independent(run: Run) -> None:
     raised = {"m": ACME | {"input_cost_per_token": 3e-6}}
     (second,) = publish(run, raised, "--as", "acme")["cards"]
     # a card under another provider name is not superseded
-    assert second["beside"] == [first["card"]]
+    assert second["supersedes"] is None
     names = {first["card"]: "openai", second["card"]: "acme"}
     listed = run("card", "list", "-k", "alice", "--json").json["cards"]
     assert {each["card"]: each["provider"] for each in listed} == names

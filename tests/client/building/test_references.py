@@ -91,14 +91,14 @@ def test_empty_and_negative_references_are_refused(text):
     "command",
     ["transfer till shop 1 USD", "issue till 1 USD", "burn till 1 USD", "reserve till shop 1 USD"],
 )
-def test_nodes_without_lookups_get_a_search_for_the_earlier_record(run, command):
+def test_a_repeat_names_the_command_that_shows_the_earlier_record(run, command):
     words = (*command.split(), "-k", "alice", "--idempotency-key")
     sequence = run(*words, "pi_3Nx", "--json").json["receipt"]["sequence"]
     assert run(*words, "pi_other").exit_code == 0
     again = run(*words, "pi_3Nx")
     assert again.exit_code == 3
-    found = run(*again.err.partition("record: tallystick ")[2].split(), "--json").json
-    assert [each["sequence"] for each in found["records"] if each["code"] == "OK"] == [sequence]
+    advised = again.err.partition("record: tallystick ")[2].split()
+    assert (advised[:2], run(*advised).exit_code) == (["show", str(sequence)], 0)
 
 
 @pytest.mark.usefixtures("market")

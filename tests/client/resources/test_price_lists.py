@@ -33,7 +33,7 @@ def test_a_price_list_is_published_in_one_call(shop: Client) -> None:
     (more,) = shop.price_lists.publish("prices.json", "acme")
     assert (more.models, more.supersedes) == (["m", "n", "o"], first.card)
     (one,) = shop.price_lists.publish("prices.json", "acme", models="m", sold_as="bob")
-    assert (one.models, [each.row.card for each in one.beside]) == (["m"], [more.card])
+    assert (one.models, one.supersedes) == (["m"], bytes(16))
 
 
 def test_implausible_prices_are_not_published_by_default(shop: Client) -> None:

@@ -83,7 +83,7 @@ async def test_every_history_record_has_valid_receipt(world: MarketNode) -> None
     async for record in client.history(alice, signer=market.alice, with_conts=True):
         receipt = await client.proofs.receipt(alice, record.sequence, signer=market.alice)
         assert receipt is not None
-        receipt.verify(world.genesis).require()
+        receipt.verify(world.genesis).require_quorum()
         assert receipt.record == record.data
         assert (receipt.sequence, receipt.timestamp_ns) == (record.sequence, record.timestamp_ns)
         assert receipt.outcome.code is record.code

@@ -107,6 +107,7 @@ def publish(
     Missing names are registered, which requires an OWNER key. Prices that do not fit on one card
     are split across several. The command is idempotent: a card with identical prices is not
     published again. If prices changed, the old card expires when the new one takes effect.
+    Nothing is published if another card of the provider would still price one of the models.
     """
     is_own = source not in BUNDLED
     policy = ImportPolicy(repair, free_zeros, same_as_parents, round_noise=is_own)
@@ -156,21 +157,9 @@ def _report_published(
     facts += [("supersedes", each.supersedes.hex()) for each in made if each.supersedes != NO_CARD]
     facts += [("left out", each) for each in left_out]
     facts += [("note", each) for each in notes]
-    beside = {card.row.card: card for each in made for card in each.beside}
-    for card in beside.values():
-        models = ", ".join(card.text(each) for each in card.models[:3])
-        more = f" and {len(card.models) - 3} more" if len(card.models) > 3 else ""
-        facts.append(
-            ("still in force", f"{card.row.card.hex()} of {card.provider}: {models}{more}")
-        )
     cards = "1 card" if len(made) == 1 else f"{len(made)} cards"
     news = "new" if new == len(made) else f"{new} new" if new else "already published"
     summary = f"{cards} ({news}) with {lines:,} prices of {provider}; from {', '.join(dates)}."
-    if beside:
-        summary += (
-            " Buyers can choose between the new cards and those still in force. To withdraw one: "
-            "tallystick card end CARD"
-        )
     return Report(
         {
             "provider": provider,
@@ -178,7 +167,6 @@ def _report_published(
                 {
                     **json_fields(each, "card models lines effective_from_ns new=is_new"),
                     "supersedes": None if each.supersedes == NO_CARD else each.supersedes.hex(),
-                    "beside": [card.row.card.hex() for card in each.beside],
                 }
                 for each in made
             ],

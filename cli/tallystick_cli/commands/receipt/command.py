@@ -153,7 +153,7 @@ def verify(
     Only the genesis file is needed. The nodes sign the unit and the names of the model and meters.
     Account names come from your address book. Exits with code 1 if a receipt is invalid, if the
     files prove a fork, or if two receipts do not form one payment although two ledgers are known.
-    A refused payment has a valid receipt too, and the last line says that it was refused.
+    Exits with code 3 if a receipt is valid, but the ledger refused its record.
     """
     trusted = TrustedLedgers(genesis or (), profile)
     files = [file, *(other or ())]
@@ -185,6 +185,8 @@ def verify(
     else:
         report = _single_receipt_report(*checked)
     report.print(as_json=as_json)
+    if any(each.refusal for each in checked):
+        raise typer.Exit(3)
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,7 +252,7 @@ def _verify_signatures(
             history = bundle.history(history)
         signed = history.verify(read)
         proved, endorsement = proved_labels(read, history, quorum), signed
-        endorsement.require(quorum)
+        endorsement.require_quorum(quorum)
     except UnknownNodesError as error:
         raise CommandFailed(f"Cannot verify {file}: {error}.", advice=GET_ONE) from error
     except ProofError as error:
