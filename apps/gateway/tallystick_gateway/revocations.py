@@ -168,8 +168,12 @@ def _cancel(keys: ApiKeys, entry: Entry) -> None:
 
 
 def _refund(keys: ApiKeys, entry: Entry) -> None:
-    amounts = int(entry.text("refunded")), int(entry.text("disputed"))
-    refunds.record(keys.database, entry.subject, *amounts, is_full=bool(entry.details["is_full"]))
+    refunded, disputed = (int(entry.details[name]) for name in ("refunded", "disputed"))
+    report = refunds.Report(
+        entry.subject, refunded, bool(entry.details["is_full"]), disputed=disputed
+    )
+    # The ledger still has the debit, so no step is due.
+    refunds.record(keys.database, report, is_top_up=False)
 
 
 # Each raises NotFound if there is nothing to do.

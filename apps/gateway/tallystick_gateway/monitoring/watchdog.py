@@ -44,6 +44,7 @@ from tallystick_gateway.store import audit_log, outbox, status, uncharged_calls
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import LOST_CHANGE
 from tallystick_gateway.store.payments import Payments, backlog
+from tallystick_gateway.top_up import chargebacks
 from tallystick_gateway.top_up.diagnosis import explain_failure, explain_pending, owner_option
 from tallystick_ledger.state_rows import AccountFlags
 from tallystick_ledger.time_zones import DAY_NS
@@ -271,6 +272,9 @@ class Watchdog:
         for credit in await self._database.run(Payments(database).open):
             if credit.failure:
                 found.note(explain_failure(credit, amounts))
+        if settings.top_up and settings.top_up.stripe:
+            for problem in await self._database.run(partial(chargebacks.problems, database)):
+                found.note(problem)
 
     async def _check_rules(self, found: CheckResults) -> None:
         if (state := await self._client.rules()).is_upgrade_due:

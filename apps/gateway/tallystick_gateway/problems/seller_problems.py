@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from tallystick_gateway.problems import claim_problems, server_problems
+from tallystick_gateway.problems import claim_problems, server_problems, stripe_problems
 from tallystick_gateway.problems.wording import Wording
 
 _CHANGING_VALUES: Final = {
@@ -395,6 +395,9 @@ class ProblemKind(Enum):
         "`top-up cancel` instead:",
         "tallystick top-up credit %(account)s AMOUNT %(unit)s --source %(source)s --id %(id)s",
     )
+    REFUND_NOT_COVERED = stripe_problems.REFUND_NOT_COVERED
+    REFUND_NEEDS_REVIEW = stripe_problems.REFUND_NEEDS_REVIEW
+    STRIPE_EVENT_UNREADABLE = stripe_problems.STRIPE_EVENT_UNREADABLE
     PAYMENT_DUPLICATE = Wording(
         "Payment %(id)s from %(source)s, of %(amount)s, is held, because the customer has a "
         "payment with this ID and amount from another source.",

@@ -126,7 +126,13 @@ class Settings(Section):
             )
         if self.top_up and self.top_up.stripe and self.console is None:
             raise ValueError("top_up.stripe needs [console], which shows the payment links")
-        for link in self.top_up.stripe.links if self.top_up and self.top_up.stripe else ():
+        stripe = self.top_up.stripe if self.top_up else None
+        for link in stripe.links if stripe else ():
+            if link.credit is None and stripe and stripe.is_foreign_to(self.unit):
+                raise ValueError(
+                    f"{link.id} needs `credit`, because its currency is not {self.unit}. Set it to "
+                    f'what the link buys, such as "20 {self.unit}"'
+                )
             amount = rf"(?=[0.]*[1-9])[0-9]+(\.[0-9]+)?( {re.escape(self.unit)})?"
             if link.credit is not None and not re.fullmatch(amount, link.credit):
                 raise ValueError(

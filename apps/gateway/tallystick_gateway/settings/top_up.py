@@ -37,7 +37,8 @@ class Stripe(Section):
 
     Attributes:
         currency: The links' currency, such as `usd`. Nothing is converted: a payment of 20 in this
-            currency buys 20 of the gateway's unit.
+            currency buys 20 of the gateway's unit. If that unit is another currency, each link
+            needs a `credit`.
         links: The Payment Links that top up an account.
         live_mode: Whether to credit real payments. If false, the gateway credits only payments of
             Stripe's test mode, and logs a warning at startup. Use that only on a test ledger.
@@ -48,6 +49,10 @@ class Stripe(Section):
     links: tuple[PaymentLink, ...] = Field(min_length=1)
     live_mode: bool = True
     secret_variable: str = Field(default="TALLYSTICK_STRIPE_WEBHOOK_SECRET", min_length=1)
+
+    def is_foreign_to(self, unit: str) -> bool:
+        """Whether a unit is written like a currency, but is not the one that Stripe collects."""
+        return len(unit) == len(self.currency) and unit.lower() != self.currency
 
     @property
     def secret(self) -> str:

@@ -77,8 +77,15 @@ def notify(database: Database, kind: str, subject: str, once: str, /, **details:
         return False
     with database.change(is_quiet=True) as change:
         if is_new := not has(database, kind, subject, once):
-            _append(change, kind, subject, once and json.dumps([kind, subject, once]), details)
+            record_once(change, kind, subject, once, **details)
     return is_new
+
+
+def record_once(
+    change: WriteTransaction, action: str, subject: str, once: str, /, **details: object
+) -> None:
+    """Like `record`, for an entry that `has` finds by `once`."""
+    _append(change, action, subject, once and json.dumps([action, subject, once]), details)
 
 
 def has(database: Database, kind: str, subject: str, once: str) -> bool:
@@ -94,6 +101,12 @@ def last_time(database: Database, action: str, subject: str) -> int:
 def latest(database: Database, action: str, size: int) -> list[Entry]:
     """Returns the newest entries with an action, newest first. It searches without an index."""
     rows = database.rows(AUDIT_LOG, order=[AUDIT_LOG.c.number.desc()], limit=size, action=action)
+    return [*map(_entry_of, rows)]
+
+
+def about(database: Database, action: str, subject: str) -> list[Entry]:
+    """Returns the entries with an action and a subject, oldest first, without an index."""
+    rows = database.rows(AUDIT_LOG, order=[AUDIT_LOG.c.number], action=action, subject=subject)
     return [*map(_entry_of, rows)]
 
 

@@ -4,16 +4,23 @@ A refund names only the PaymentIntent, whose id is in its payment's note.
 """
 
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from decimal import Decimal
 from typing import Final
 
-from tallystick_gateway.store import audit_log, debits, stripe_refunds
+from tallystick_gateway.store import audit_log, debits, refund_steps, stripe_refunds
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import Debit
 from tallystick_gateway.store.payments import CANCELLED, HELD, Credit, Payments
+from tallystick_gateway.store.refund_steps import REFUND, Step
 from tallystick_gateway.store.stripe_refunds import RefundTotals
 
 STRIPE_SOURCE: Final = "stripe"
+# The decimals of amounts in Stripe's API, if not 2. ISK and UGX have none, but are sent with 2.
+_DECIMALS: Final = dict.fromkeys(
+    "bif clp djf gnf jpy kmf krw mga pyg rwf vnd vuv xaf xof xpf".split(),  # noqa: SIM905 - shorter
+    0,
+) | dict.fromkeys(("bhd", "jod", "kwd", "omr", "tnd"), 3)
 
 
 def intent_of(credit: Credit) -> str:
@@ -22,11 +29,51 @@ def intent_of(credit: Credit) -> str:
     return found[0] if found else ""
 
 
-def record(database: Database, intent: str, refunded: int, disputed: int, *, is_full: bool) -> None:
-    """Records the totals so far. The order of the calls does not matter."""
-    reported = {"refunded": refunded, "disputed": disputed, "is_full": is_full}
+def decimal(amount: int, currency: str) -> str:
+    whole, fraction = divmod(amount, 10 ** (n := _DECIMALS.get(currency, 2)))
+    return f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
+
+
+def paid_of(credit: Credit) -> int:
+    """Returns a payment's total as Stripe writes it, or 0 if the seller has replaced its note."""
+    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ([A-Z]{3}) pi_\w+", credit.note)
+    return int(Decimal(found[1]).scaleb(_DECIMALS.get(found[2].lower(), 2))) if found else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What one event says about a PaymentIntent, with amounts as Stripe writes them.
+
+    Attributes:
+        refunded: The sum of its refunds so far.
+        is_full: Whether that is the whole payment.
+        dispute: The ID of a dispute, or "" for a refund.
+        disputed: That dispute's amount.
+        is_won: Whether the dispute has ended, and the seller keeps the money.
+        paid: The payment's total, or 0 if that is unknown.
+    """
+
+    intent: str
+    refunded: int = 0
+    is_full: bool = False
+    dispute: str = ""
+    disputed: int = 0
+    is_won: bool = False
+    paid: int = 0
+
+
+def record(database: Database, report: Report, *, is_top_up: bool) -> None:
+    """Records the totals so far. The order of the calls does not matter.
+
+    If the payment `is_top_up`, a change is also stored as a step, for `chargebacks.py`.
+    """
+    intent = report.intent
     with database.change() as change:
+        if report.dispute and refund_steps.is_won(database, intent, report.dispute):
+            return
         old = _totals_of(database, intent)
+        disputed = 0 if report.is_won else report.disputed
+        reported = {"refunded": report.refunded, "disputed": disputed, "is_full": report.is_full}
         new = {name: max(getattr(old, name), value) for name, value in reported.items()}
         totals = replace(old, **new)
         stripe_refunds.save(database, intent, totals)
@@ -34,6 +81,27 @@ def record(database: Database, intent: str, refunded: int, disputed: int, *, is_
             audit_log.record(change, "payment.refunded", intent, **new)
         if disputed > old.disputed:
             audit_log.record(change, "alert.chargeback", intent, disputed=disputed)
+        if is_top_up and (step := _step(database, report, old, totals)):
+            refund_steps.add(change, step)
+        if report.is_won:
+            refund_steps.note_won(change, intent, report.dispute)
+
+
+def _step(database: Database, report: Report, old: RefundTotals, new: RefundTotals) -> Step | None:
+    """Returns the change that a report makes to what is refunded or in dispute, if any."""
+    steps = refund_steps.of_intent(database, report.intent)
+    was_disputed = steps[-1].disputed if steps else old.disputed
+    disputed = max(was_disputed, report.disputed)
+    if report.is_won:
+        disputed = max(0, was_disputed - report.disputed)
+    before, after = old.refunded + was_disputed, new.refunded + disputed
+    if after == before:
+        return None
+    return Step(report.intent, report.dispute or REFUND, before, after, disputed, report.paid)
+
+
+def reviewed_of(database: Database, intent: str) -> int:
+    return _totals_of(database, intent).reviewed
 
 
 def has_any(database: Database, intent: str) -> bool:

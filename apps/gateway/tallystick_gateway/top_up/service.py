@@ -29,6 +29,7 @@ from tallystick import (
     AccountRow,
     AsyncClient,
     Code,
+    ConnectionFailed,
     FundsHeld,
     InsufficientFunds,
     InvalidArgument,
@@ -42,6 +43,7 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
 from tallystick_gateway.apis.json_codec import Json
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.problems.errors import (
     CodeExpired,
     CodeUsed,
@@ -51,11 +53,13 @@ from tallystick_gateway.problems.errors import (
     CreditFailed,
     CreditHeld,
     CreditPending,
+    DebitPending,
     FloatExhausted,
     NotFound,
 )
 from tallystick_gateway.problems.seller_problems import translatable
 from tallystick_gateway.settings import PaymentLink, Settings
+from tallystick_gateway.store import audit_log, refund_steps
 from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, RedemptionCodes, new_batch_id
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import Debit
@@ -73,6 +77,7 @@ from tallystick_gateway.store.payments import (
     require_note,
 )
 from tallystick_gateway.top_up import diagnosis, refunds, transfers
+from tallystick_gateway.top_up.chargebacks import UNREADABLE, Chargebacks
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_gateway.top_up.float_account import FloatHistory
 
@@ -130,6 +135,11 @@ class TopUps:
         self._codes = RedemptionCodes(database)
         self._history = FloatHistory(client, database, self._float, self._load_signer)
         self.debits = Debits(client, database, settings, self.complete_before)
+        pay = partial(self.credit, refunds.STRIPE_SOURCE, note="won dispute", is_automatic=True)
+        self._chargebacks = Chargebacks(
+            database, self.debits, AmountFormat(client, self._unit), pay
+        )
+        self._refunds_settled_until = 0  # an entry of the audit log
         self.explain_pending = partial(diagnosis.explain_pending, client, database, settings)
 
     @property
@@ -189,27 +199,46 @@ class TopUps:
                 return f"{note[: MAX_NOTE_CHARACTERS - len(intent) - 1]} {intent}"
         return note
 
-    async def refund(
-        self, intent: str, refunded: int, disputed: int, *, is_full: bool
-    ) -> list[Credit]:
-        """Records how much of a PaymentIntent is refunded or disputed, and cancels or holds
-        its payment, now or when that arrives. Returns the payments that are recorded for it.
+    async def refund(self, report: refunds.Report) -> list[Credit]:
+        """Records a refund or dispute. It cancels or holds a payment that is not credited, now or
+        when that arrives, and takes back its share of one that is. Returns the recorded payments.
 
         Raises:
-            CreditPending: A transfer may still be committed. If it is not, the refund applies.
+            ConnectionFailed, CreditPending, DebitPending: `retry_pending` will complete it.
         """
-        await asyncio.to_thread(
-            refunds.record, self._database, intent, refunded, disputed, is_full=is_full
-        )
+        known = await asyncio.to_thread(self._payments_of, report.intent)
+        paid = report.paid or max(map(refunds.paid_of, known), default=0)
+        record = partial(refunds.record, is_top_up=bool(known))
+        await asyncio.to_thread(record, self._database, replace(report, paid=paid))
+        return await self._apply_refunds(report.intent)
+
+    async def _apply_refunds(self, intent: str) -> list[Credit]:
         for credit in await asyncio.to_thread(self._payments_of, intent):
             await self._apply_blocking_failure(credit)
-        return await asyncio.to_thread(self._payments_of, intent)
+        found = await asyncio.to_thread(self._payments_of, intent)
+        await self._chargebacks.settle(intent, found[-1] if found and found[-1].sequence else None)
+        return found
+
+    async def _retry_refunds(self) -> None:
+        read = partial(refund_steps.unsettled, self._database, self._refunds_settled_until)
+        steps, last = await asyncio.to_thread(read)
+        if not steps:
+            self._refunds_settled_until = last
+        for intent in dict.fromkeys(each.intent for each in steps):
+            try:
+                await self._apply_refunds(intent)
+            except (ConnectionFailed, CreditPending, DebitPending) as error:
+                _log.warning("The refund of %s is pending. %s", intent, error.message)
 
     def _payments_of(self, intent: str) -> list[Credit]:
         """Returns a PaymentIntent's payments and their duplicates, the credited ones last."""
         own = [x for x in self._payments.with_note_ending(intent) if refunds.intent_of(x) == intent]
         others = [other for each in own for other in self._payments.duplicates_of(each)]
         return sorted(own + others, key=lambda credit: credit.sequence)
+
+    async def note_unreadable(self, event: str) -> None:
+        """Lists a signed event of Stripe that cannot be read, because it may be a payment."""
+        await asyncio.to_thread(audit_log.notify, self._database, UNREADABLE, event, event)
 
     async def record_failure(
         self, source: str, payment_id: str, amount: int, note: str, failure: str
@@ -250,6 +279,7 @@ class TopUps:
             await self.debits.retry(debit, waiting)
         if exhausted:
             _log_problem(*exhausted[0])
+        await self._retry_refunds()
         return count
 
     async def complete_before(self, debit: Debit) -> None:

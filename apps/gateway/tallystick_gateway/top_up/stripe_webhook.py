@@ -12,27 +12,24 @@ from typing import Final
 import stripe
 from pydantic import BaseModel, Field, StrictBool, StrictInt, ValidationError
 
-from tallystick import AccountId, InvalidArgument
+from tallystick import AccountId, ConnectionFailed, InvalidArgument
 from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.problems.errors import (
     CreditConflict,
     CreditFailed,
     CreditPending,
     DatabaseUnavailable,
+    DebitPending,
 )
 from tallystick_gateway.settings import Settings, Stripe
 from tallystick_gateway.top_up import TopUps
-from tallystick_gateway.top_up.refunds import STRIPE_SOURCE
+from tallystick_gateway.top_up.refunds import STRIPE_SOURCE, Report, decimal
 
 SOURCE: Final = STRIPE_SOURCE
 MAX_AGE_S: Final = 300  # of the signature, which Stripe renews for each delivery
 _PAID_EVENTS: Final = {"checkout.session.completed", "checkout.session.async_payment_succeeded"}
-_REFUND_EVENTS: Final = {"charge.refunded", "charge.dispute.created"}
-# The decimals of amounts in Stripe's API, if not 2. ISK and UGX have none, but are sent with 2.
-_DECIMALS: Final = dict.fromkeys(
-    "bif clp djf gnf jpy kmf krw mga pyg rwf vnd vuv xaf xof xpf".split(),  # noqa: SIM905 - shorter
-    0,
-) | dict.fromkeys(("bhd", "jod", "kwd", "omr", "tnd"), 3)
+_REFUND_EVENTS: Final = {"charge.refunded", "charge.dispute.created", "charge.dispute.closed"}
+_WON: Final = {"won", "warning_closed"}  # the second ends an inquiry that never became a dispute
 _ID: Final = re.compile("[0-9a-f]{32}")
 _log = logging.getLogger("tallystick.gateway")
 _rejections = RateLimit(per_minute=1)  # in the log, since anybody can cause them
@@ -69,7 +66,9 @@ class _CheckoutSession(BaseModel):
 class _RefundOrDispute(BaseModel):
     """A refunded Charge, or a Dispute, which has no `amount_refunded`."""
 
-    payment_intent: str = Field(pattern=r"^[A-Za-z0-9_]{1,100}$")
+    id: str = Field(default="dispute", pattern=r"^[A-Za-z0-9_]{1,40}$")
+    status: str = ""
+    payment_intent: str = Field(pattern=r"^[A-Za-z0-9_]{1,60}$")
     amount: StrictInt = Field(ge=0)
     amount_refunded: StrictInt | None = Field(default=None, ge=0)
     refunded: StrictBool = False
@@ -91,14 +90,22 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
             _log.warning("Rejected a Stripe signature. Check %s.", options.secret_variable)
         return 400, {"error": f"The signature is invalid, or older than {MAX_AGE_S} seconds."}
     try:
-        return await _handle(top_ups, options, _StripeEvent.model_validate_json(body))
-    except ValidationError as error:
-        place = ".".join(map(str, error.errors()[0]["loc"])) or "JSON"
-        _log.warning("Stripe sent an event with an invalid %s.", place)
-        return 400, {"error": f"The event is malformed: invalid {place}."}
-    except (CreditPending, DatabaseUnavailable) as error:
+        try:
+            return await _handle(top_ups, options, _StripeEvent.model_validate_json(body))
+        except ValidationError as error:
+            return await _refuse_unreadable(top_ups, body, error)
+    except (ConnectionFailed, CreditPending, DatabaseUnavailable, DebitPending) as error:
         _log.warning("Stripe's event gets 503, and will be sent again. %s", error.message)
         return 503, {"error": error.message}
+
+
+async def _refuse_unreadable(top_ups: TopUps, body: bytes, error: ValidationError) -> _Response:
+    place = ".".join(map(str, error.errors()[0]["loc"])) or "JSON"
+    _log.warning("Stripe sent an event with an invalid %s.", place)
+    named = re.search(rb"\bevt_\w{1,100}", body)
+    await top_ups.note_unreadable(named[0].decode() if named else "without an ID")
+    advice = "The webhook needs snapshot events, not thin ones."
+    return 400, {"error": f"The event is malformed: invalid {place}. {advice}"}
 
 
 async def _handle(top_ups: TopUps, options: Stripe, event: _StripeEvent) -> _Response:
@@ -142,23 +149,18 @@ def _require_top_up(event: _StripeEvent, session: _CheckoutSession, options: Str
     return AccountId(bytes.fromhex(reference))
 
 
-def _decimal(amount: int, currency: str) -> str:
-    whole, fraction = divmod(amount, 10 ** (n := _DECIMALS.get(currency, 2)))
-    return f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
-
-
 async def _credit(
     top_ups: TopUps, options: Stripe, event: _StripeEvent, session: _CheckoutSession
 ) -> _Response:
     tax = session.total_details.amount_tax if session.total_details else 0  # the seller owes it
-    paid = _decimal(session.amount_total, session.currency)
+    paid = decimal(session.amount_total, session.currency)
     note = f"{paid} {session.currency.upper()} {session.payment_intent or ''}".strip()
     amount = 0
     try:
         if session.currency != options.currency:
             raise InvalidArgument(f"The currency is {session.currency}, not {options.currency}.")
         fixed = next((x.credit for x in options.links if x.id == session.payment_link), None)
-        net = _decimal(max(0, session.amount_total - tax), session.currency)
+        net = decimal(max(0, session.amount_total - tax), session.currency)
         amount = top_ups.read_amount(fixed or net)
         account = _require_top_up(event, session, options)
         _require_payment(amount)
@@ -177,10 +179,14 @@ def _require_payment(amount: int) -> None:
 
 
 async def _refund(top_ups: TopUps, refund: _RefundOrDispute) -> _Response:
-    totals = (0, refund.amount) if refund.amount_refunded is None else (refund.amount_refunded, 0)
-    is_full = refund.refunded or refund.amount_refunded == refund.amount
+    if refund.amount_refunded is None:
+        is_won = refund.status in _WON
+        report = Report(refund.payment_intent, 0, False, refund.id, refund.amount, is_won)
+    else:
+        is_full = refund.refunded or refund.amount_refunded == refund.amount
+        report = Report(refund.payment_intent, refund.amount_refunded, is_full, paid=refund.amount)
     status = "recorded"
-    for credit in await top_ups.refund(refund.payment_intent, *totals, is_full=is_full):
+    for credit in await top_ups.refund(report):
         status = credit.status
         _log.warning("%s was refunded or disputed. Its status is: %s.", credit.name, status)
     return 200, {"status": status}

@@ -39,6 +39,8 @@ CURED_IN_A_SHOP = """
 """
 # billing/test_claims.py follows the cures of these, without a running gateway.
 CURED_BY_A_WORKER = ["CLAIM_OPEN", "PROVIDER_CLAIM_OPEN", "PROVIDER_CLAIMS_LEFT_OUT"]
+# top_up/test_chargebacks.py does so for these.
+CURED_BY_A_WORKER += ["REFUND_NOT_COVERED", "REFUND_NEEDS_REVIEW", "STRIPE_EVENT_UNREADABLE"]
 
 
 def test_every_kind_of_problem_is_cured_by_a_test():

@@ -22,6 +22,7 @@ from tallystick_gateway.store.payments import Payments, backlog
 from tallystick_gateway.store.schema import CREDITS, WITHDRAWALS
 from tallystick_gateway.top_up import debits as debit_service
 from tallystick_gateway.top_up.debits import Debits
+from tallystick_gateway.top_up.refunds import Report
 
 
 def logged(shop: TopUpShop, action: str = "customer.debited") -> list[tuple[str, int]]:
@@ -127,14 +128,14 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: TopUpShop):
         await withdraw(second, CHARGEBACK, "1", FLOAT)
         await top_ups.credit("bank", "3", second.id, 7)
         await top_ups.credit("stripe", "cs_1", disputed.id, 20, "pi_1", is_automatic=True)
-        await top_ups.refund("pi_1", 20, 0, is_full=True)
+        await top_ups.refund(Report("pi_1", 20, True))
         await withdraw(disputed, CHARGEBACK, "pi_1", 20)
         await top_ups.credit("bank", "4", short.id, 10)
         await shop.client.units.issue("USD", short.id, 30, signer=shop.issuer)
         await withdraw(short, RETURN, "1")
         await withdraw(await shop.team("lost", 9), RETURN, "1")
         await top_ups.credit("stripe", "cs_2", old.id, 500, "pi_2", is_automatic=True)
-        await top_ups.refund("pi_2", 500, 0, is_full=True)
+        await top_ups.refund(Report("pi_2", 500, True))
         await legacy_debit(shop, old, "1", 8)
         await legacy_debit(shop, old, "too-old-to-check", 1, age_s=91 * 86_400)
         await legacy_debit(shop, leaving, "1", 3)

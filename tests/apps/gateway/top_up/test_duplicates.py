@@ -12,6 +12,7 @@ from tests.client.memory_ledger import also_in_memory
 
 from tallystick_gateway.problems.errors import CreditCancelled, CreditHeld, FloatExhausted
 from tallystick_gateway.store.payments import backlog
+from tallystick_gateway.top_up.refunds import Report
 
 
 @also_in_memory(pytest.mark.extended)
@@ -39,7 +40,7 @@ async def test_a_refund_of_a_held_payment_concerns_the_first_one(shop: TopUpShop
             await top_ups.credit("console", f"cs_{status}", ann, amount)
         with pytest.raises(CreditHeld):
             await top_ups.credit("stripe", f"cs_{status}", ann, amount, f"pi_{status}")
-        refunded = await top_ups.refund(f"pi_{status}", 1, 0, is_full=True)
+        refunded = await top_ups.refund(Report(f"pi_{status}", 1, True))
         assert [x.status for x in refunded] == ["cancelled", status]
 
 

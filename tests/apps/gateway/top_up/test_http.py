@@ -2,17 +2,25 @@
 
 import asyncio
 import json
-import time
 from contextlib import AsyncExitStack, suppress
 from itertools import permutations
 from unittest.mock import AsyncMock, MagicMock, Mock
 
 import aiohttp
 import pytest
-import pytest_asyncio
 from stripe import WebhookSignature
 from tests.apps.gateway.replica_processes import TIMEOUT_S, Replica, replica
 from tests.apps.gateway.top_up.conftest import FLOAT, USD, TopUpShop
+from tests.apps.gateway.top_up.stripe_events import (
+    LATER,
+    LINK,
+    SECRET,
+    ann,
+    deliver,
+    event,
+    sell,
+    signed,
+)
 from tests.client.memory_ledger import also_in_memory, only_in_memory
 
 from tallystick import AsyncClient, InvalidArgument
@@ -22,65 +30,22 @@ from tallystick_gateway.http.stripe_events import StripeEvents
 from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.problems.errors import CreditFailed, DatabaseUnavailable, FloatExhausted
 from tallystick_gateway.runtime.supervisor import ConsoleProcess
-from tallystick_gateway.settings import require_stripe_secret
+from tallystick_gateway.settings import Stripe, require_stripe_secret
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import PaymentBacklog, Payments, backlog
 from tallystick_gateway.top_up import stripe_webhook
+from tallystick_gateway.top_up.refunds import Report
 from tallystick_gateway.top_up.stripe_webhook import receive
 
-SECRET, TOKEN = "whsec_of_the_tests", "t" * 32
-LINK = {"id": "plink_1", "url": "https://buy.stripe.com/abc", "label": "20 USD"}
-LATER = "checkout.session.async_payment_succeeded"
+__all__ = ["ann"]
+TOKEN = "t" * 32
 _HOLD_COMPLETION = """
 CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS
     'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
 CREATE TRIGGER hold BEFORE UPDATE ON credits FOR EACH ROW WHEN (NEW.sequence <> OLD.sequence)
     EXECUTE FUNCTION hold()
 """
-
-
-def sell(shop: TopUpShop, **options) -> None:
-    stripe = {"currency": "usd", "links": [LINK]} | options
-    shop.configure(console={}, top_up=shop.settings.top_up.model_dump() | {"stripe": stripe})
-
-
-@pytest_asyncio.fixture
-async def ann(shop: TopUpShop, monkeypatch) -> bytes:
-    monkeypatch.setenv("TALLYSTICK_STRIPE_WEBHOOK_SECRET", SECRET)
-    sell(shop)
-    return await shop.account()
-
-
-def event(account: bytes, livemode=True, **fields) -> str:
-    kind = fields.pop("type", "checkout.session.completed")
-    session = {
-        "id": "cs_live_1",
-        "object": "checkout.session",
-        "amount_subtotal": 2_500,
-        "amount_total": 2_050,
-        "client_reference_id": account.hex(),
-        "currency": "usd",
-        "customer_details": {"name": "安"},
-        "livemode": livemode,
-        "mode": "payment",
-        "payment_intent": "pi_1",
-        "payment_link": "plink_1",
-        "payment_status": "paid",
-        "status": "complete",
-    }
-    head = {"id": f"evt_{kind}", "object": "event", "created": 1, "livemode": livemode}
-    return json.dumps(head | {"type": kind, "data": {"object": session | fields}}, indent=2)
-
-
-def signed(body: str, secret: str = SECRET, age_s: int = 0) -> str:
-    return WebhookSignature.generate_signature_header(body, secret, int(time.time()) - age_s)
-
-
-async def deliver(shop: TopUpShop, body: str, signature: str | None = None) -> tuple[int, str]:
-    signature = signed(body) if signature is None else signature
-    status, reply = await receive(shop.top_ups, shop.settings, body.encode(), signature)
-    return status, reply.get("status", "")
 
 
 @also_in_memory(pytest.mark.thorough)
@@ -154,6 +119,7 @@ async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: T
 async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(
     shop: TopUpShop, ann, caplog
 ):
+    monkeypatch.setattr(Stripe, "is_foreign_to", lambda *_: False)  # as for a unit such as TOKEN
     for currency, total, amount in (("jpy", 10, 10 * USD), ("kwd", 1_050, 1_050_000_000)):
         sell(shop, currency=currency, live_mode=False)
         body = event(
@@ -269,7 +235,7 @@ async def test_either_field_marks_a_full_refund_but_a_full_dispute_only_holds(sh
         Payments(shop.database).record("bank", intent, ann, 9, intent)  # is not Stripe's
         fields = {"type": "charge.refunded", "payment_intent": intent, "amount": 9} | charge
         assert await deliver(shop, event(ann, **fields)) == (200, status)
-    assert [x.source for x in await shop.top_ups.refund("pi_4", 0, 9, is_full=False)] == ["stripe"]
+    assert [x.source for x in await shop.top_ups.refund(Report("pi_4", disputed=9))] == ["stripe"]
     assert [x.subject for x in audit_log.latest(shop.database, "alert.chargeback", 9)] == ["pi_4"]
 
 

@@ -22,6 +22,7 @@ from tallystick_gateway.store.debits import CHARGEBACK, RETURN, Debit
 from tallystick_gateway.store.payments import HELD, Payments
 from tallystick_gateway.top_up import refunds
 from tallystick_gateway.top_up.float_account import FloatHistory
+from tallystick_gateway.top_up.refunds import Report
 
 pytestmark = only_in_memory
 
@@ -98,14 +99,14 @@ async def test_funds_are_the_available_balance_and_the_lowest_remaining_limit(sh
 
 async def test_only_the_sellers_credit_of_that_stripe_payment_accepts_its_refunds(shop: TopUpShop):
     ann, top_ups, payments = await shop.account(), shop.top_ups, Payments(shop.database)
-    await top_ups.refund("pi_1", 5, 0, is_full=False)
+    await top_ups.refund(Report("pi_1", 5, False))
     payments.record("stripe", "cs_1", ann, 20, "20 USD pi_1", HELD)
     await top_ups.credit("bank", "cs_1", ann, 1)
     with pytest.raises(CreditFailed):
         await top_ups.credit("stripe", "cs_1", ann, 20, "20 USD pi_1", is_automatic=True)
     assert refunds.failure_of(shop.database, "pi_1") == HELD
     assert (await top_ups.credit("stripe", "cs_1", ann, 15)).note == "20 USD pi_1"
-    await top_ups.refund("pi_2", 20, 0, is_full=True)
+    await top_ups.refund(Report("pi_2", 20, True))
     payments.record("stripe", "cs_2", ann, 20, "", "a typo")
     with pytest.raises(CreditFailed):  # only the new note names the PaymentIntent
         await top_ups.credit("stripe", "cs_2", ann, 20, "pi_2")

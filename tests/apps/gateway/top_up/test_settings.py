@@ -64,3 +64,14 @@ def test_the_migrations_create_the_current_schema(database: Database):
         schema.METADATA.drop_all(connection)
         schema.METADATA.create_all(connection)
     assert layout(database) == migrated
+
+
+def test_a_link_in_another_currency_must_say_what_it_buys(tmp_path):
+    def with_link(unit, **more):
+        link = {"id": "plink_1", "url": "https://buy.stripe.com/a", "label": "100 CNY", **more}
+        top_up = TOP_UP | {"stripe": {"currency": "cny", "links": [link]}}
+        return settings_with(tmp_path, unit=unit, console={}, top_up=top_up)
+
+    with pytest.raises(ConfigurationError, match="plink_1 needs `credit`"):
+        with_link("USD")
+    assert all((with_link("USD", credit="14 USD"), with_link("CNY"), with_link("TOKEN")))
