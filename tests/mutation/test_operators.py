@@ -7,7 +7,7 @@ from tests.mutation.startup.mutation_switch import Switch
 
 pytestmark = pytest.mark.thorough
 
-MAX_MUTANTS = 3_200
+MAX_MUTANTS = 3_400
 SAMPLE = """
 def charge(text, fee=0, is_free=False, key=None):
     try:

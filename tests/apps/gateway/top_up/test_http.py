@@ -117,7 +117,7 @@ async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: T
 
 @also_in_memory(pytest.mark.thorough)
 async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(
-    shop: TopUpShop, ann, caplog
+    shop: TopUpShop, ann, caplog, monkeypatch
 ):
     monkeypatch.setattr(Stripe, "is_foreign_to", lambda *_: False)  # as for a unit such as TOKEN
     for currency, total, amount in (("jpy", 10, 10 * USD), ("kwd", 1_050, 1_050_000_000)):
