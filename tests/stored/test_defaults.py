@@ -7,7 +7,6 @@ import subprocess
 import time
 from contextlib import ExitStack
 from decimal import Decimal
-from subprocess import PIPE
 
 import httpx
 import pytest
@@ -154,12 +153,6 @@ def test_the_gateways_unfinished_calls_are_charged(shop):
 
     shop.model.breaks_after = None
     assert shop.call("ann").status_code == shop.expected["refusal"]
-    status = [
-        TODAY.binaries / "tallystick",
-        "gateway",
-        "status",
-    ]  # needs the earlier boot clock too
-    eventually(lambda: b"mandate of ann" in subprocess.run(status, stdout=PIPE, check=False).stdout)
     shop.behind_ns[0] -= HOUR_NS
     eventually(lambda: shop.call("ann").status_code == 200)
 

@@ -48,7 +48,7 @@ async def chat_and_capture(guide, lab, usage, **fields):
     await until(lambda: len(lab.model.asked) > asked)
     hold = {x.lower(): y for x, y in lab.model.asked[-1].headers.items()}["x-request-id"]
     for each in ("output=20", usage):
-        await guide.hub.client.holds.capture_usage(hold, each, signer=lab.owner)
+        await guide.hub.client.holds.capture_usage(hold, each, cap=True, signer=lab.owner)
     lab.model.goes_on.set()
     return await call
 

@@ -415,7 +415,9 @@ async def test_a_provider_that_captures_a_hold_itself_is_removed(
         await until(lambda: a.model.asked)
         (hold,) = await hub.client.holds.list_open(a.file.account_id, signer=a.owner)
         quote = Quote(hub.client.ledger_id, place.sent(Reserve)[0].quote)
-        await hub.client.holds.capture_usage(hold.hold, "output=90", quote=quote, signer=a.owner)
+        await hub.client.holds.capture_usage(
+            hold.hold, "output=90", quote=quote, cap=True, signer=a.owner
+        )
         a.model.breaks_after = None if breaks_after is None else 1
         a.model.goes_on.set()
         await running
