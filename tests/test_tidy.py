@@ -110,7 +110,7 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (rust_rules.rust_money_without_floats, KERNEL, "let x = a as f64;\n"),
     (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.transport.nodes import Node\n"),
     (sdk_rules.public_sdk_only, GATEWAY, "from tallystick import transport\n"),
-    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements import _calls\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements import _figures\n"),
     (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements.reports import _read\n"),
     (sdk_rules.public_sdk_only, CONSOLE, "import tallystick_ledger.spec\n"),
     (sdk_rules.public_sdk_only, CONSOLE, "x = self._client._connection\n"),

@@ -159,6 +159,8 @@ GRANTS_PER_PAGE: Final = 1_024
 GRANT_SHARE_SAMPLE: Final = 1_000
 # The maximum (ledger.proto) and default page sizes for account history.
 MAX_PAGE_RECORDS: Final = 1_000
+# The records that each step of the search for a whole call reads, which takes a few minutes.
+MAX_CALL_SEARCH_RECORDS: Final = 1_000_000
 DEFAULT_PAGE_RECORDS: Final = 100
 # The pause between a follower's updates of the projection. Each takes at least four reads.
 FOLLOW_INTERVAL_MS: Final = 1_000

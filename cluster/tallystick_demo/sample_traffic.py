@@ -125,7 +125,9 @@ class _TrafficGenerator:
             cited = charge.receipt.sequence, charge.amount, CorrectionReason.SERVICE
             if is_refund:
                 await self._client.payments.refund(
-                    *cited, signer=call.upstream.provider.payee.signer
+                    *cited,
+                    payer=self._payers[call.key].account,
+                    signer=call.upstream.provider.payee.signer,
                 )
             else:
                 await self._client.disputes.open(*cited, signer=self._payers[call.key].signer)

@@ -65,7 +65,7 @@ def dispute(market, call):
 
 
 def reprice(market, call):
-    """Without `--call`, the new price is compared with one payment."""
+    """Without `--call`, only a call that one payment has paid in full is repriced."""
     payment = _payment(market, call)
     if not payment.usage:
         return
@@ -73,7 +73,9 @@ def reprice(market, call):
     excess = payment.left - price(usage, call.prices)
     line = f"reprice {payment.number} --usage {usage_text(usage)}"
     ran = market.profile.run(line, call.seller)
-    if call.model == "timed" and is_morning(payment.at_ns) != is_morning(call.started_ns):
+    if len(call.payments) > 1 or "claim" in call.situations:
+        assert (ran.exit_code, "--call" in ran.err) == (2, True), f"repriced a part: {ran}"
+    elif call.model == "timed" and is_morning(payment.at_ns) != is_morning(call.started_ns):
         assert ran.exit_code, f"repriced at another hour's price: {ran}"
     elif ran.exit_code and call.card != market.card(call.seller)[0] and excess > 0:
         assert "--call" in ran.err, f"no advice for a card that the ledger has pruned: {ran}"

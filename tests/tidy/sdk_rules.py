@@ -49,9 +49,9 @@ EXCEPTIONS: Final = {
         "billing/* customers/call_history",
         "`reconcile` and the gateway must find the same charge in a record",
     ),
-    "statements._calls": (
-        "billing/* customers/claims",
-        "the gateway and `refund --call` see the same call",
+    "reading.whole_calls": (
+        "billing/* customers/claims pages/call",
+        "the gateway, the console and `refund --call` see the same call",
     ),
     "renewals.expiries": ("monitoring/*", "`status` and the gateway announce the same renewals"),
     "renewals.old_rules": ("runtime/components routes", "the applications need the same rules"),

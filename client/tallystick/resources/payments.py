@@ -27,6 +27,7 @@ from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.reused_references import KINDS
+from tallystick.resources._cited_payment import CitedPayment
 from tallystick.resources._metering import Metering
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
@@ -382,6 +383,7 @@ class Payments(Resource):
         amount: int,
         reason: CorrectionReason = CorrectionReason.OTHER,
         *,
+        payer: AccountId | str | None = None,
         reference: Reference = 0,
         idempotency_key: Reference | None = None,
         replay: bool = False,
@@ -395,6 +397,8 @@ class Payments(Resource):
             cited: The payment's sequence number. The payment must be at most 90 days old.
             amount: The refund in minor units, at most the unrefunded remainder.
             reason: The reason for the refund.
+            payer: The account that should have paid, which is compared with the record. Required
+                for 90 days after a restore, unless the record is older than the backup's end.
             reference: Your own ID for the refund: a string, or an integer below 2**128.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
@@ -404,6 +408,7 @@ class Payments(Resource):
             deadline_s: Timeout in seconds.
 
         Raises:
+            InvalidArgument: `payer` did not make the payment, or is required.
             CitedNotFound: The cited record is not a payment to or from the signer.
             WrongSide: The signer is the payer.
             CorrectionExceeds: `amount` exceeds the unrefunded remainder.
@@ -424,7 +429,9 @@ class Payments(Resource):
             resolved.is_key,
             TimestampNs(occurred_at_ns),
         )
-        return await self._pay(record, resolved, signer, deadline_s)
+        payment = self._cited(cited, payer, signer, deadline_s)
+        await payment.check_refund()
+        return await self._pay(record, resolved, signer, payment.time.left_s)
 
     async def reprice(
         self,
@@ -434,26 +441,33 @@ class Payments(Resource):
         card: CardId | str,
         model: NameId | str,
         usage: ServedUsage,
+        payer: AccountId | str | None = None,
         occurred_at_ns: int = 0,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
         """Recalculates a charge with a rate card and refunds the difference, as the payee.
 
-        Repricing never increases a charge.
+        Repricing never increases a charge. It corrects only a call that one record has paid in
+        full: `tallystick reprice --call` corrects any call.
 
         Args:
             cited: The sequence number of a capture or METER that is at most 90 days old.
             amount: The cost of the usage under `card`, in minor units. May be 0.
-            card: Any of the signer's published cards, even one not in effect. Time-based prices
-                apply as of the cited record.
+            card: Any of the signer's published cards, even one not in effect.
             model: The name ID of a model on the card.
-            usage: The usage that was charged. For a capture, only the usage since the previous one.
+            usage: The call's right usage.
+            payer: The account that should have paid, which is compared with the record. Required
+                for 90 days after a restore, unless the record is older than the backup's end.
             occurred_at_ns: When the cause of the correction occurred, or 0 if unknown.
             signer: The payee's signer.
             deadline_s: Timeout in seconds.
 
         Raises:
+            InvalidArgument: The call has several payments or a claim, or the card's prices changed
+                with the hour between the call and its record. Or `payer` did not make the payment,
+                or is required.
+            LookupFailed: Not all of the call's records were found.
             CitedNotFound: The cited record is not a payment to or from the signer.
             WrongSide: The signer is the payer.
             CardNotFound: The card is not published, or has been pruned.
@@ -477,4 +491,21 @@ class Payments(Resource):
             usage,
             TimestampNs(occurred_at_ns),
         )
-        return await self._connection.send(record, signer, deadline_s)
+        payment = self._cited(cited, payer, signer, deadline_s)
+        await payment.check_reprice(record)
+        return await self._connection.send(record, signer, payment.time.left_s)
+
+    def _cited(
+        self,
+        sequence: int,
+        payer: AccountId | str | None,
+        signer: Signer | None,
+        deadline_s: float | None,
+    ) -> CitedPayment:
+        return CitedPayment(
+            self._connection,
+            sequence,
+            None if payer is None else self._ids.account(payer),
+            signer or self._connection.signers.default,
+            TimeLeft(deadline_s),
+        )

@@ -4,7 +4,7 @@
     bills            pure: a `Bill` for each customer, from those figures
     statement        pure: opening and closing balances, movements, and their reconciliation
     usage            pure: the metered quantities of one history entry
-    _charges, _calls pure: what one record charged, and all records of one call
+    _charges         pure: what one record charged
     cache/           a SQLite file of postings, charges and their sums
     reports          queries on the cache's sums and charges
     _old_charges     single charges, also those that the console's cache has deleted

@@ -15,7 +15,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.cursors import Cursor
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.price_comparison import ListedCard
-from tallystick.statements._calls import CORRECTIONS, HOLD_PAYMENTS
+from tallystick.reading.whole_calls import CORRECTIONS, HOLD_PAYMENTS
 from tallystick_ledger.ids import AccountId, CardId
 from tallystick_ledger.records import DisputeAnswer, Kind, Meter, Refund, Reprice
 from tallystick_ledger.results import Cause

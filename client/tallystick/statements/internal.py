@@ -5,14 +5,6 @@ which is left out here because it is slow to import.
 """
 
 from tallystick.statements._cached_bills import Bills, CachedBills
-from tallystick.statements._calls import (
-    CORRECTIONS,
-    Correction,
-    WholeCall,
-    call_id,
-    spread_refund,
-    whole_calls,
-)
 from tallystick.statements._charges import moved_amounts
 from tallystick.statements._figures import Figures, Payer, Payers, classify_payer, compute_figures
 from tallystick.statements._old_charges import ChargeReader, OldChargesUnreadable
@@ -28,11 +20,9 @@ from tallystick.statements.exports._export_store import Store, is_url, open_stor
 from tallystick.statements.exports._finished_days import FinishedDays, restore_epoch
 
 __all__ = [
-    "CORRECTIONS",
     "Bills",
     "CachedBills",
     "ChargeReader",
-    "Correction",
     "Figures",
     "FinishedDays",
     "OldChargesUnreadable",
@@ -43,8 +33,6 @@ __all__ = [
     "SlimProjection",
     "SlimSync",
     "Store",
-    "WholeCall",
-    "call_id",
     "classify_payer",
     "compute_figures",
     "is_url",
@@ -54,8 +42,6 @@ __all__ = [
     "paying_grants",
     "read_payers",
     "restore_epoch",
-    "spread_refund",
     "sums_by_payer",
     "sync_of",
-    "whole_calls",
 ]

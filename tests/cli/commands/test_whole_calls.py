@@ -12,11 +12,11 @@ from tests.client.cluster_profile import cluster_in
 from tests.client.whole_command import output_of, run, tallystick
 from tests.earlier_clock import earlier_clock
 
-from tallystick import CardId, Client, NameKind, Overrun, Price, parse_usage
+from tallystick import CardId, Client, NameKind, Overrun, Price, limits, parse_usage
 from tallystick.base import blocking_calls
-from tallystick.errors import ConnectionFailed
+from tallystick.errors import ConnectionFailed, InvalidArgument
 from tallystick.statements.commission import Totals, follow
-from tallystick_cli.commands.corrections import call_corrections, call_search
+from tallystick_cli.commands.corrections import call_corrections
 from tallystick_gateway.billing.overcharges import refund_overcharge
 from tallystick_ledger.pricing import ALWAYS, Window
 
@@ -204,7 +204,7 @@ def test_a_call_that_is_open_or_not_found_whole_is_refused(shop, monkeypatch):
     assert "still open" in say(line, 2)
     shop.capture(5)
     assert "Only the payee" in say(line, 2, "ann")
-    monkeypatch.setattr(call_search, "MAX_RECORDS", 2)
+    monkeypatch.setattr(limits, "MAX_CALL_SEARCH_RECORDS", 2)
     assert "Cannot find the whole call" in say(line, 1)
     assert shop.spent() == (5, 0, 0)
 
@@ -258,11 +258,61 @@ def test_commands_say_what_grants_get(shop, ratio):
 def test_correcting_one_record_names_the_rest(shop):
     first, last = shop.call(3, 15)
     assert f"this call: {first}." in say(f"refund {last} 10 USD", 3)
-    text = say(f"reprice {last} --usage output=6")
-    assert "costs 14.00 USD, including an open claim of 5.00 USD" in text
-    assert "costs 6.00" not in text
+    assert "costs 14.00 USD, including an open claim of 5.00 USD" in say(f"refund {last} 1 USD")
     assert recipients(data(f"refund {shop.pay_claim(2)} 1 USD")) == {shop.second: 1}
     assert shop.spent() == (9, 1, 3)
+
+
+def reprice_by_sdk(shop, cited, tokens, model="m", price=1, **more):
+    usage = shop.card.served(model, parse_usage(f"output={tokens}"))
+    terms = {"card": shop.card.row.card, "model": shop.card.model(model), "usage": usage}
+    return shop.bob.payments.reprice(cited, tokens * price * USD, **terms, **more)
+
+
+@pytest.mark.parametrize(("totals", "spent"), [((6, 10), (10, 0, 0)), ((15,), (10, 0, 5))])
+def test_a_part_of_a_call_is_not_repriced(shop, totals, spent):
+    for cited in shop.call(*totals):
+        assert f"reprice {cited} --call" in say(f"reprice {cited} --usage output=3", 2)
+        with pytest.raises(InvalidArgument):
+            reprice_by_sdk(shop, cited, 3)
+    assert shop.spent() == spent
+
+
+def test_a_call_with_one_payment_is_repriced(shop):
+    cited, _ = shop.call(8, 8)
+    reprice_by_sdk(shop, cited, 5)
+    say(f"reprice {cited} --usage output=3")
+    assert shop.spent() == (3, 0, 0)
+
+
+def test_a_correction_that_names_another_payer_is_refused(shop):
+    (cited,) = shop.call(9)
+    paid = shop.ann.payments.transfer(shop.second, shop.till, 2 * USD).sequence
+    lines = "refund {} 1 USD", "refund {} 1 USD --call", "reprice {} --usage output=6"
+    for payer, exit_code, cost in (shop.second, 2, 9), (shop.first, 0, 5):
+        for line in (*lines, "reprice {} --usage output=5 --call"):
+            say(f"{line.format(cited)} --payer {payer.hex()}", exit_code)
+        assert shop.spent() == (cost, 2, 0)
+    for number in paid, paid + 1, paid + 1_000:
+        with pytest.raises(InvalidArgument):
+            shop.bob.payments.refund(number, USD, payer=shop.first)
+    shop.bob.payments.refund(paid, USD, payer=shop.second)
+    assert shop.spent() == (5, 1, 0)
+
+
+def test_usage_that_was_metered_later_keeps_the_price_of_its_time(shop):
+    shop.wait((12 * 3_600 - 100 - time.time_ns() / 1e9) % DAY_S)
+    used_ns = time.time_ns()
+    shop.wait(200)
+    terms = {"card": shop.card.row.card, "model": "timed", "usage": "output=5"}
+    cited = shop.ann.payments.meter(shop.first, shop.till, occurred_at_ns=used_ns, **terms).sequence
+    for price in 1, 2:
+        with pytest.raises(InvalidArgument):
+            reprice_by_sdk(shop, cited, 2, "timed", price)
+    say(f"reprice {cited} --usage output=2", 2)
+    assert shop.spent() == (5, 0, 0)
+    say(f"reprice {cited} --usage output=2 --call")
+    assert shop.spent() == (2, 0, 0)
 
 
 @pytest.mark.parametrize(("hour", "price"), [(12, 1), (24, 2)])
@@ -270,7 +320,10 @@ def test_a_call_keeps_the_price_of_its_start(shop, hour, price):
     shop.wait((hour * 3_600 - 100 - time.time_ns() / 1e9) % DAY_S)
     shop.reserve("timed")
     shop.wait(200)
-    line = f"reprice {shop.capture(5)} --usage output=4"
+    cited = shop.capture(5)
+    with pytest.raises(InvalidArgument):
+        reprice_by_sdk(shop, cited, 1, "timed", 3 - price)
+    line = f"reprice {cited} --usage output=4"
     assert f"right refund is {price}.00 USD" in say(line, 2)
     say(f"{line} --call")
     assert shop.spent() == (4 * price, 0, 0)

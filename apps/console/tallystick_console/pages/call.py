@@ -23,6 +23,7 @@ from tallystick import (
     ReferenceUsed,
 )
 from tallystick.prices.meters import BY_LABEL, Meter
+from tallystick.reading.whole_calls import payer_of
 from tallystick.statements.commission import MILLION
 from tallystick.statements.reports import Charge, EntryKind, Selection
 from tallystick_console import limits
@@ -144,13 +145,15 @@ def refund(console: ConsoleContext, visit: PageRequest) -> Response:
         return visit.redirect(f"/calls/{charge.sequence}", done="repeated")
     _record(console, "call.refund_requested", charge, amount)  # in case its outcome is never known
     with _refusals(visit):
+        reader = _reader(console, visit, charge)
         try:
             console.ledger.payments.refund(
                 charge.sequence,
                 amount,
                 reason,
+                payer=payer_of(reader.entry) if reader.entry else None,
                 idempotency_key=f"console refund {charge.sequence} of {shown}",
-                signer=_reader(console, visit, charge).signer,
+                signer=reader.signer,
                 deadline_s=limits.WRITE_DEADLINE_S,
             )
             _record(console, "call.refunded", charge, amount)

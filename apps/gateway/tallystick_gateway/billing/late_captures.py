@@ -24,7 +24,7 @@ from tallystick import (
     Receipt,
     Reserve,
 )
-from tallystick.statements._calls import Payment, call_id, whole_calls
+from tallystick.reading.whole_calls import Payment, call_id, whole_calls
 from tallystick_gateway import limits
 from tallystick_gateway.billing.overcharges import read_refunds
 from tallystick_gateway.billing.payer import Payee

@@ -15,7 +15,7 @@ from tallystick import (
     Outcome,
     TallystickError,
 )
-from tallystick.statements._calls import Payment, spread_refund, whole_calls
+from tallystick.reading.whole_calls import Payment, spread_refund, whole_calls
 from tallystick_gateway import limits
 from tallystick_gateway.billing.past_captures import read_late_amount
 from tallystick_gateway.billing.payer import Payee, Payer, ProviderState
@@ -41,7 +41,9 @@ async def refund_overcharge(
         kept -= sum(each.refunded for each in payments)
         for sequence, part in spread_refund(kept - cost, payments):
             reason = CorrectionReason.ERROR
-            await client.payments.refund(sequence, part, reason, signer=payee.signer)
+            await client.payments.refund(
+                sequence, part, reason, payer=row.payer_account, signer=payee.signer
+            )
             refunded += part
     _LOG.error(
         "The provider %s captured %d of the hold %s, which cost %d. The hub has refunded %d.",

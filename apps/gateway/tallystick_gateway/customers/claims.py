@@ -42,7 +42,7 @@ from tallystick import (
     Signer,
     TallystickError,
 )
-from tallystick.statements._calls import spread_refund
+from tallystick.reading.whole_calls import spread_refund
 from tallystick_gateway import limits
 from tallystick_gateway.billing.late_captures import LateCapture, read_payments
 from tallystick_gateway.billing.payer import Payee, Payer, read_claims

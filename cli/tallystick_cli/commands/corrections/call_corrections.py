@@ -11,12 +11,13 @@ from dataclasses import dataclass, replace
 from itertools import chain, count, islice, takewhile
 from typing import Final
 
+from tallystick import limits
 from tallystick.building.references import reference_number
 from tallystick.errors import AccountRefused, InvalidArgument, TallystickError
+from tallystick.reading.whole_calls import Correction, WholeCall, call_id, spread_refund
+from tallystick.resources._call_search import FoundCall
 from tallystick.results import Receipt
-from tallystick.statements.internal import Correction, WholeCall, call_id, spread_refund
-from tallystick_cli.commands.corrections import call_search
-from tallystick_cli.commands.corrections.call_search import FoundCall, find_call
+from tallystick_cli.commands.corrections.cited_call import check_payer, find_call
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import AccountId, ClaimId, EnvelopeId, HoldId
 from tallystick_ledger.limits import MAX_CITED_RECORDS
@@ -132,20 +133,23 @@ def _refunds_by_key(call: WholeCall) -> dict[int, Correction]:
     return {getattr(each.entry.record, "reference", 0): each for each in call.refunds}
 
 
-def call_to_correct(opened: Session, cited: int, account: AccountId | None) -> FoundCall:
+def call_to_correct(
+    opened: Session, cited: int, account: AccountId | None, payer: AccountId | None
+) -> FoundCall:
     """Returns a record's call, after checking that the signer can correct it.
 
     Raises:
-        InvalidArgument: The record belongs to no call, the signer is not the call's payee, or its
-            hold is still open.
-        IncompleteSearch: Some of the call's records may be missing.
+        InvalidArgument: The record belongs to no call, the signer is not the call's payee, `payer`
+            is wrong or required, or the call's hold is still open.
+        LookupFailed: Some of the call's records may be missing.
     """
-    found = find_call(opened, cited, account, call_search.MAX_RECORDS)
+    found = find_call(opened, cited, account, limits.MAX_CALL_SEARCH_RECORDS)
     if found.account != found.payee:
         raise InvalidArgument(
             "Only the payee can correct a call.",
             advice=f"To request a refund: tallystick dispute open {cited} AMOUNT",
         )
+    check_payer(opened, cited, payer, found)
     # `made` is the ID of the hold that a RESERVE created. A metered payment has no hold.
     row = opened.client.holds.get([HoldId(found.id)])[0] if found.start.made else None
     if row is not None and row.is_open and row.expires_at_ns > opened.client.now_ns():
@@ -160,7 +164,7 @@ def call_to_correct(opened: Session, cited: int, account: AccountId | None) -> F
 
 
 def _read_again(opened: Session, found: FoundCall) -> FoundCall:
-    return find_call(opened, found.start.sequence, found.account, call_search.MAX_RECORDS)
+    return find_call(opened, found.start.sequence, found.account, limits.MAX_CALL_SEARCH_RECORDS)
 
 
 def correct_call(

@@ -13,8 +13,9 @@ from tallystick.building.references import key_number
 from tallystick.errors import CorrectionTooLate, InvalidArgument, OutcomeUnknown, RecordRefused
 from tallystick.keys.keyfile import Signer
 from tallystick.prices import parse_usage
+from tallystick.reading.whole_calls import call_id
+from tallystick.resources._call_search import FoundCall
 from tallystick.results import Receipt
-from tallystick.statements.internal import call_id
 from tallystick_cli.commands.card.command import read_card
 from tallystick_cli.commands.corrections.call_corrections import (
     LowerBy,
@@ -22,7 +23,6 @@ from tallystick_cli.commands.corrections.call_corrections import (
     call_to_correct,
     correct_call,
 )
-from tallystick_cli.commands.corrections.call_search import MAX_RECORDS, FoundCall, find_call
 from tallystick_cli.commands.corrections.reports import CorrectionReport
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.charge_descriptions import Bills, tier_and_region
@@ -30,7 +30,6 @@ from tallystick_cli.support.cited_records import (
     charge_at,
     cited_account,
     find_own_record,
-    find_record,
 )
 from tallystick_cli.support.formatting import counted, span
 from tallystick_cli.support.ids import parse_id
@@ -45,10 +44,9 @@ from tallystick_cli.support.posted_records import amount_posted, read_back, try_
 from tallystick_cli.support.price_options import USED_OPTION, read_served
 from tallystick_cli.support.session import Session
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import AccountId, CardId, NameId, SequenceNumber
+from tallystick_ledger.ids import AccountId, CardId, NameId
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MAX_U64
-from tallystick_ledger.pricing import ALWAYS
-from tallystick_ledger.records import CorrectionReason, Kind, Reprice, ServedUsage
+from tallystick_ledger.records import CorrectionReason, Reprice, ServedUsage
 from tallystick_ledger.state_rows import DisputeRow, DisputeStatus
 
 refund_app = typer.Typer(help="Refund a payment that you received.")
@@ -76,6 +74,14 @@ _Cited = Annotated[
         min=1, max=MAX_U64, help="Sequence number of the original payment.", metavar="SEQUENCE"
     ),
 ]
+_Payer = Annotated[
+    str,
+    typer.Option(
+        help="Account that should have made the payment, which is checked. Required for 90 days "
+        "after a restore, unless the payment is older than the backup's end.",
+        metavar="ACCOUNT",
+    ),
+]
 _Reason = Annotated[
     str, typer.Option(help=", ".join(reason.name.lower() for reason in CorrectionReason) + ".")
 ]
@@ -95,6 +101,7 @@ def refund(
     ] = None,
     reason: _Reason = "other",
     call: _WholeCall = False,
+    payer: _Payer = "",
 ) -> None:
     """Refund all or part of a payment that you received."""
     if not (amount or call):
@@ -105,9 +112,12 @@ def refund(
             advice="Pass it as --idempotency-key.",
         )
     with _session(options, cited, of_payee=True) as opened:
+        expected = opened.book.account(payer) if payer else None
         if call:
             key = 0 if options.idempotency_key is None else key_number(options.idempotency_key)
-            report = _refund_call(opened, cited, amount or (), key, _parse_reason(reason))
+            account = cited_account(opened, cited, of_payee=True)
+            found = call_to_correct(opened, cited, account, expected)
+            report = _refund_call(opened, cited, found, amount or (), key, _parse_reason(reason))
         else:
             steps, account = _parse_amount(opened, cited, amount or (), of_payee=True)
             with _naming_rest_of_call(opened, cited, account, _REFUND_CALL):
@@ -115,6 +125,7 @@ def refund(
                     cited,
                     steps,
                     _parse_reason(reason),
+                    payer=expected,
                     reference=options.reference,
                     idempotency_key=options.idempotency_key,
                 )
@@ -131,13 +142,17 @@ def _report_refund(report: CorrectionReport, receipt: Receipt, sent: int) -> Rep
 
 
 def _refund_call(
-    opened: Session, cited: int, words: Sequence[str], key: int, reason: CorrectionReason
+    opened: Session,
+    cited: int,
+    found: FoundCall,
+    words: Sequence[str],
+    key: int,
+    reason: CorrectionReason,
 ) -> Report:
     """Refunds the amount in `words` from a record's call, or without an amount its whole cost.
 
     `key` is the user's idempotency key, or 0 if there is none.
     """
-    found = call_to_correct(opened, cited, cited_account(opened, cited, of_payee=True))
     steps = opened.amount(words, found.payee).steps if words else None
     if steps == 0:
         raise InvalidArgument("Cannot refund an amount of zero.", advice="Use a positive amount.")
@@ -192,8 +207,7 @@ def reprice(
     usage: Annotated[
         str,
         typer.Option(
-            help="Corrected usage, such as input=2,output=38: of the whole call with --call, "
-            "otherwise of this record's part.",
+            help="Corrected usage of the whole call, such as input=2,output=38.",
             metavar="USAGE",
         ),
     ] = "",
@@ -221,10 +235,12 @@ def reprice(
         ),
     ] = "",
     call: _WholeCall = False,
+    payer: _Payer = "",
 ) -> None:
     """Recalculate a charge and refund the difference, as its payee.
 
-    With --usage, the new amount is computed for you.
+    With --usage, the new amount is computed for you. A call with several payments or a claim needs
+    --call.
     """
     if bool(usage) == bool(used) or (usage and amount):
         raise InvalidArgument(
@@ -238,8 +254,9 @@ def reprice(
         )
     with _session(options, cited, of_payee=True) as opened:
         account = cited_account(opened, cited, of_payee=True)
+        expected = opened.book.account(payer) if payer else None
         if call:
-            found = call_to_correct(opened, cited, account)
+            found = call_to_correct(opened, cited, account, expected)
             account, charge = found.payee, int(found.call.charge.sequence)
         else:
             found, charge = None, cited
@@ -250,7 +267,7 @@ def reprice(
         else:
             new = _reprice_usage(opened, charge, account, usage, (card, model, tier, region), found)
         if found is None:
-            report = _reprice_record(opened, cited, account, new)
+            report = _reprice_record(opened, cited, account, expected, new)
         else:
             _check_call_price(opened, found, new)
             request = LowerTo(new.amount)
@@ -267,57 +284,29 @@ class _RepricedCharge:
 
 
 def _reprice_record(
-    opened: Session, cited: int, account: AccountId | None, new: _RepricedCharge
+    opened: Session,
+    cited: int,
+    account: AccountId | None,
+    payer: AccountId | None,
+    new: _RepricedCharge,
 ) -> Report:
     """Sends a REPRICE for one record, and reports its new cost and the refunded difference.
 
     `account` is the payee's account in that record, or None if it was not found.
     """
     report = CorrectionReport(opened, cited, account)
-    _check_same_hour(report, new)
     with _naming_rest_of_call(opened, cited, account, _REPRICE_CALL):
         receipt = opened.client.payments.reprice(
-            cited, new.amount, card=new.card, model=new.model, usage=new.usage
+            cited, new.amount, card=new.card, model=new.model, usage=new.usage, payer=payer
         )
     posted = read_back(opened.client, receipt)
     steps = posted.record.amount if isinstance(posted.record, Reprice) else new.amount
     # None if the effects cannot be read back, so that the refunded amount is unknown.
     refunded = report.add_recipients(posted.effects) or None
     report.add_cited_call()
-    if report.rest_of_call:
-        did = f"Repriced only record {cited}, not its whole call (--call)"
-    else:
-        did = f"Record {cited} now costs {report.money(steps)}"
+    did = f"Record {cited} now costs {report.money(steps)}"
     did += f"; {report.money(refunded) if refunded else 'the rest'} refunded"
     return report.finish(receipt, did, amount=steps, refunded=refunded)
-
-
-def _check_same_hour(report: CorrectionReport, new: _RepricedCharge) -> None:
-    """Refuses to reprice a capture if prices changed with the hour since its call began.
-
-    The ledger checks a REPRICE against the prices at the time of the capture, but a call is priced
-    at its start. Nothing is checked if the card has no time windows, if the record is no charge,
-    or if either cannot be found.
-    """
-    opened, cited = report.opened, SequenceNumber(report.cited)
-    card = opened.client.cards.read(new.card, model=new.model)
-    if card is None or report.account is None or all(x.window == ALWAYS for x in card.lines):
-        return
-    entry = find_record(opened, report.account, cited)
-    if entry is None or entry.kind not in {Kind.CAPTURE, Kind.METER}:
-        return
-    found = find_call(opened, cited, report.account, MAX_RECORDS)
-    right = card.price(new.model, new.usage, found.priced_at_ns)
-    # If the card has no price at the time of the capture, that also counts as a difference.
-    if right != try_read(lambda: card.price(new.model, new.usage, entry.timestamp_ns), None):
-        due = max(0, found.call.cost - right)
-        raise InvalidArgument(
-            f"The ledger would reprice record {cited} at the prices of another hour than the "
-            f"call's start. If this is the whole call's usage, it should cost "
-            f"{report.money(right)}. It costs {report.money(found.call.cost)}, so the right refund "
-            f"is {report.money(due)}.",
-            advice=_REPRICE_CALL,
-        )
 
 
 def _check_call_price(opened: Session, found: FoundCall, new: _RepricedCharge) -> None:

@@ -7,12 +7,9 @@ from typing import Any, Final
 
 from tallystick.errors import InvalidArgument, TallystickError
 from tallystick.reading.posting import CHARGES, GIVES_BACK
+from tallystick.resources._call_search import FoundCall
 from tallystick.results import Receipt
-from tallystick_cli.commands.corrections.call_search import (
-    MAX_RECORDS_TO_DESCRIBE,
-    FoundCall,
-    find_call,
-)
+from tallystick_cli.commands.corrections.cited_call import MAX_RECORDS_TO_DESCRIBE, find_call
 from tallystick_cli.support.cited_records import find_record
 from tallystick_cli.support.options import receipt_data
 from tallystick_cli.support.output import Report, json_amounts

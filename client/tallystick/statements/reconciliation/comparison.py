@@ -18,7 +18,7 @@ from typing import Final
 
 from tallystick.prices.meters import BY_LABEL, SAME_AS, Group, Meter
 from tallystick.prices.usage import Usage
-from tallystick.statements._calls import HOLD_PAYMENTS, whole_calls
+from tallystick.reading.whole_calls import HOLD_PAYMENTS, whole_calls
 from tallystick.statements.commission import Totals, cited_by
 from tallystick.statements.reconciliation.evidence import Context, Evidence, Hold, PriceLine
 from tallystick.statements.reconciliation.request_log import Request, tokens

@@ -25,6 +25,7 @@ from tallystick_ledger.records import (
     Release,
     Reprice,
     Reserve,
+    Transfer,
 )
 from tallystick_ledger.results import Cause, Effect
 
@@ -111,6 +112,15 @@ def call_id(entry: HistoryRecord) -> bytes:
             return entry.sequence.to_bytes(8)
         case _:
             return b""
+
+
+def payer_of(entry: HistoryRecord) -> AccountId | None:
+    """Returns the account that paid with a record, apart from grants, or None if none paid."""
+    if isinstance(record := entry.record, Transfer):
+        return record.debit_account if entry.ok else None
+    # The payer has an effect even if grants paid everything.
+    own = (x for x in entry.effects if x.cause.name in CHARGES and not any(x.grant))
+    return next((each.debit_account for each in own), None)
 
 
 def whole_calls(entries: Iterable[HistoryRecord], payee: AccountId) -> dict[bytes, WholeCall]:

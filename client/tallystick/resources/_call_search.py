@@ -4,32 +4,19 @@ No index leads from a hold to its records. So the search reads an account's hist
 RESERVE, forward to the hold's end, and then the corrections and claim payments until now.
 """
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import Final
 
-from tallystick.errors import InvalidArgument
+from tallystick.base.connection import Connection
+from tallystick.errors import LookupFailed
+from tallystick.keys.keyfile import Signer
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
-from tallystick.statements.internal import CORRECTIONS, WholeCall, call_id, whole_calls
-from tallystick_cli.support.cited_records import find_own_record, find_record
-from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.session import Session
+from tallystick.reading.whole_calls import CORRECTIONS, WholeCall, call_id, whole_calls
+from tallystick.resources.history import History
 from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.records import Capture, Kind, Meter, Release, Reserve
 from tallystick_ledger.results import Cause
-
-# The records that each step of a search reads: to correct a call, or only to describe it.
-MAX_RECORDS: Final = 1_000_000
-MAX_RECORDS_TO_DESCRIBE: Final = 20_000
-
-
-class IncompleteSearch(CommandFailed):
-    """A record belongs to a call, but some records of that call may be missing."""
-
-    default_advice = (
-        "Find its payments with `tallystick history`, and refund each of them without --call."
-    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +26,7 @@ class FoundCall:
     Attributes:
         call: The call. It is whole only if `account` is the payee's.
         account: The signer's account.
+        payer: The account of the hold or the metered payment.
         payee: The account that was paid.
         start: The RESERVE or METER, whose time selects the prices.
         captures: The sequence numbers of the captures, also of those that only grants paid.
@@ -46,6 +34,7 @@ class FoundCall:
 
     call: WholeCall
     account: AccountId
+    payer: AccountId
     payee: AccountId
     start: HistoryRecord
     captures: list[SequenceNumber]
@@ -60,53 +49,48 @@ class FoundCall:
         return record.priced_at_ns(at_ns) if isinstance(record, Meter) else at_ns
 
 
-def find_call(opened: Session, cited: int, account: AccountId | None, limit: int) -> FoundCall:
-    """Returns the call of a record in the history of `account`, or else of any own account.
-
-    Raises:
-        InvalidArgument: The record belongs to no call of the signer.
-        IncompleteSearch: A step has more than `limit` records, or the RESERVE was not found.
-        TallystickError: The history cannot be read.
-    """
-    if account is None:
-        account, entry = find_own_record(opened, cited) or (None, None)
-    else:
-        entry = find_record(opened, account, SequenceNumber(cited))
-    if account is None or entry is None or not call_id(entry):
-        raise InvalidArgument(
-            f"Record {cited} belongs to no hold or metered payment of this key's accounts.",
-            advice="Check -k and the sequence number. Refund a transfer or voucher without --call.",
-        )
-    return _Search(opened, account, entry, limit).run()
-
-
 @dataclass(frozen=True, slots=True)
-class _Search:
-    opened: Session
+class CallSearch:
+    """A search of `account`'s history for the call of `cited`, which must have a `call_id`.
+
+    Each step reads at most `limit` records.
+    """
+
+    connection: Connection
+    signer: Signer | None
     account: AccountId
     cited: HistoryRecord
     limit: int
 
-    def run(self) -> FoundCall:
-        """Reads the start, the charges, the corrections and the claim payments of the call."""
-        start, record = self._start()
+    async def run(self) -> FoundCall:
+        """Reads the start, the charges, the corrections and the claim payments of the call.
+
+        Raises:
+            LookupFailed: A step has too many records, or the RESERVE was not found.
+            TallystickError: The history cannot be read.
+        """
+        start, record = await self._start()
         payee = record.payee_account
         other = record.payer_account if payee == self.account else payee
-        charges = [start] if isinstance(record, Meter) else list(self._captures(start, other))
+        charges = (
+            [start]
+            if isinstance(record, Meter)
+            else [x async for x in self._captures(start, other)]
+        )
         # Filtering by counterparty selects only the records that are also in its history. A refund
         # to a grant, and a claim that another account paid, are not in the payer's history. So the
         # filter is dropped if any effect has a grant ID or a claim ID that is not all zeros.
         has_others = any(any(x.grant + x.claim) for each in charges for x in each.effects)
         kinds, party = (*CORRECTIONS, Kind.PAY_CLAIM), None if has_others else other
-        later = self._read(kinds, party, since_ns=start.timestamp_ns)
+        later = [each async for each in self._read(kinds, party, since_ns=start.timestamp_ns)]
         entries = sorted([*charges, *later], key=lambda each: each.sequence)
         # `whole_calls` leaves out a call for which nothing was charged, so an empty call stands in.
         call = whole_calls(entries, payee).get(call_id(start)) or WholeCall(self.cited)
         # A repeated capture, or one that only adds to the claim, has no CAPTURE effect.
         paying = [x.sequence for x in charges if any(y.cause is Cause.CAPTURE for y in x.effects)]
-        return FoundCall(call, self.account, payee, start, paying)
+        return FoundCall(call, self.account, record.payer_account, payee, start, paying)
 
-    def _start(self) -> tuple[HistoryRecord, Reserve | Meter]:
+    async def _start(self) -> tuple[HistoryRecord, Reserve | Meter]:
         """Returns the RESERVE or METER with which the cited record's call began."""
         if isinstance(record := self.cited.record, Reserve | Meter):
             return self.cited, record
@@ -120,12 +104,14 @@ class _Search:
         )
         # The counterparty only narrows the search, which works without one too.
         other = next(parties, None)
-        for entry in self._read((Kind.RESERVE,), other, until_ns=self.cited.timestamp_ns):
+        async for entry in self._read((Kind.RESERVE,), other, until_ns=self.cited.timestamp_ns):
             if entry.made == hold and isinstance(record := entry.record, Reserve):
                 return entry, record
         raise self._incomplete("its hold is not in this account's history")
 
-    def _captures(self, start: HistoryRecord, other: AccountId) -> Iterator[HistoryRecord]:
+    async def _captures(
+        self, start: HistoryRecord, other: AccountId
+    ) -> AsyncIterator[HistoryRecord]:
         """Yields the captures of the hold that `start` created, oldest first.
 
         The search ends at a RELEASE, or at a final capture before the hold's expiry. Before rules
@@ -133,9 +119,9 @@ class _Search:
         `hold_retention_ns` after its expiry. Without a genesis, that time is unknown, and the
         search goes on to the end of the history.
         """
-        genesis, expired_ns = self.opened.client.genesis, 0
+        genesis, expired_ns = self.connection.genesis, 0
         # All kinds are read, because an expiry is an effect that can come with any record.
-        for entry in self._read((), other, since_ns=start.timestamp_ns):
+        async for entry in self._read((), other, since_ns=start.timestamp_ns):
             if any(x.cause is Cause.EXPIRY and x.origin == start.made for x in entry.effects):
                 expired_ns = entry.timestamp_ns
             if genesis and 0 < expired_ns < entry.timestamp_ns - genesis.hold_retention_ns:
@@ -148,25 +134,31 @@ class _Search:
                 if isinstance(record, Capture) and record.final and not expired_ns:
                     return
 
-    def _read(
+    async def _read(
         self, kinds: tuple[Kind, ...], other: AccountId | None, since_ns: int = 0, until_ns: int = 0
-    ) -> Iterator[HistoryRecord]:
+    ) -> AsyncIterator[HistoryRecord]:
         """Yields executed records forward from `since_ns`, or else back from `until_ns`.
 
         Empty `kinds` select all kinds, and None for `other` selects all counterparties.
         """
-        entries = self.opened.client.history(
+        entries = History(self.connection)(
             self.account,
             wanted=HistoryFilter(kinds, Outcome.EXECUTED, None, other, since_ns, until_ns),
             oldest_first=bool(since_ns),
             page_size=MAX_PAGE_RECORDS,
             with_conts=True,
+            signer=self.signer,
         )
-        for count, entry in enumerate(entries):
+        count = 0
+        async for entry in entries:
             if count == self.limit:
                 raise self._incomplete(f"the search stopped after {count:,} records")
+            count += 1
             yield entry
 
-    def _incomplete(self, reason: str) -> IncompleteSearch:
-        sequence = self.cited.sequence
-        return IncompleteSearch(f"Cannot find the whole call of record {sequence}: {reason}.")
+    def _incomplete(self, reason: str) -> LookupFailed:
+        return LookupFailed(
+            f"Cannot find the whole call of record {self.cited.sequence}: {reason}.",
+            advice="Find its payments with `tallystick history`, and refund each of them without "
+            "--call.",
+        )
