@@ -155,8 +155,6 @@ HOLD_IDLE_S: Final = 3_600.0
 ROWS_PER_PAGE: Final = 4_096
 # The page size for grants.
 GRANTS_PER_PAGE: Final = 1_024
-# A grant's share is estimated from this many payments, which each report reads again.
-GRANT_SHARE_SAMPLE: Final = 1_000
 # The maximum (ledger.proto) and default page sizes for account history.
 MAX_PAGE_RECORDS: Final = 1_000
 # The records that each step of the search for a whole call reads, which takes a few minutes.

@@ -308,7 +308,7 @@ def grant_report(market):
         assert int(shown["back_to_pool"]) == -sum(
             x.amount for x in entries if x.payer == grant.pool
         )
-        # With a seller whose account the sponsor cannot read, the share is only an estimate.
+        # With a seller whose account the sponsor cannot read, the share is unknown.
         funded = [call for call in books.calls if grant in call.reserved]
         if entries and all(owner(call.seller) == party for call in funded):
             payments = [payment for call in funded for payment in call.payments]

@@ -79,12 +79,12 @@ def new(
         str, typer.Option(help="Public name of the ledger, using the characters a-z 0-9 . - /")
     ] = ORIGIN,
     quorum: Annotated[
-        int,
+        int | None,
         typer.Option(
             help="Number of operators that must sign ledger-wide changes: new operators and "
-            "their keys, AUDIT keys, time zones and rules upgrades."
+            "their keys, AUDIT keys, time zones and rules upgrades. Required for several operators."
         ),
-    ] = 1,
+    ] = None,
     max_lifetime_s: Annotated[
         int, typer.Option(help="Maximum time for which a signed envelope stays valid, in seconds.")
     ] = DEFAULT_LIFETIME_S,
@@ -93,10 +93,16 @@ def new(
     as_json: _Json = False,
 ) -> None:
     """Create the genesis file of a new ledger. Its hash becomes the ledger's ID."""
+    generated = int(template is not None and not node)
+    if quorum is None and len(operator or ()) + generated > 1:
+        raise InvalidArgument(
+            "Without --quorum, each operator could control the ledger alone.",
+            advice="Pass --quorum with the number of operators that must agree.",
+        )
     terms = GenesisParameters(
         origin=origin,
         operators=tuple(operator_key(each) for each in operator or ()),
-        operator_quorum=quorum,
+        operator_quorum=1 if quorum is None else quorum,
         max_lifetime_s=max_lifetime_s,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
         hold_retention_s=hold_retention_s or DEFAULT_HOLD_RETENTION_S,

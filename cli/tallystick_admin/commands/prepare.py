@@ -91,8 +91,8 @@ _Requests = Annotated[
 _Quorum = Annotated[
     int | None,
     typer.Option(
-        help="Number of operators that must sign ledger-wide changes. Default: 1. Required if a "
-        "request names an operator key."
+        help="Number of operators that must sign ledger-wide changes. Default: 1. Required with "
+        "--operator, or if a request names an operator key."
     ),
 ]
 _Operators = Annotated[
@@ -146,6 +146,11 @@ def prepare(
         ).client.rpartition(":")[0],
     )
     _check_addresses(plan)
+    if quorum is None and operators:
+        raise InvalidArgument(
+            "Without --quorum, each --operator could control the ledger alone.",
+            advice="Pass --quorum with the number of operators that must agree.",
+        )
     if quorum is None and plan.requested_operators:
         raise InvalidArgument(
             f"The request of node {min(plan.requested_operators.values())} names an operator key, "

@@ -7,6 +7,7 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices import STANDARD, Reading
+from tallystick.prices.adapters.anthropic import PART_NOTE
 from tallystick_cli.support.amounts import AmountCommand
 from tallystick_cli.support.holds import (
     HoldArgument,
@@ -122,7 +123,7 @@ def capture(
             )
         else:
             counted, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
-            notes = _check_answer(opened, hold_id, reading)
+            notes = _check_answer(opened, hold_id, reading, tier)
             by_card = opened.client.holds.capture_usage(
                 hold_id,
                 counted,
@@ -216,17 +217,23 @@ def _claimed_amount(opened: Session, row: HoldRow) -> int:
     return next((each.amount for each in opened.client.claims() if each.claim == claim), 0)
 
 
-def _check_answer(opened: Session, hold: HoldId, reading: Reading | None) -> list[str]:
+def _check_answer(opened: Session, hold: HoldId, reading: Reading | None, tier: str) -> list[str]:
     """Checks a provider response against the hold's rate card and returns warnings.
 
     Raises:
         UsageRefused: A null count in the response could hide separately priced usage.
+        InvalidArgument: The price depends on a tier that neither the response nor `tier` names.
     """
     (terms,) = opened.client.holds.get_terms([hold]) if reading is not None else (None,)
     card = None if terms is None else opened.client.cards.read(terms.card, model=terms.model)
     if reading is None or terms is None or card is None:
         return []
     check_split(reading, card.priced_apart(card.lines))
+    if PART_NOTE in reading.notes and not tier and len({line.tier for line in card.lines}) > 1:
+        raise InvalidArgument(
+            f"The price depends on the tier, but {PART_NOTE}.",
+            advice="Pass the whole stream as --answer, or add --tier.",
+        )
     return [*reading.notes, *model_notes(reading, card.text(terms.model))]
 
 

@@ -5,7 +5,7 @@ Vouchers are signed off-ledger. A typical session:
     tallystick channel open alice.usd shop 100 USD -k alice     payer; prints CHANNEL and a key
     tallystick channel voucher CHANNEL 12.50 USD -k alice       payer, offline; prints VOUCHER
     tallystick channel show CHANNEL -k bob                      payee, before serving requests
-    tallystick channel check VOUCHER --channel-key HEX          payee, offline
+    tallystick channel check VOUCHER -k bob                     payee, before each request
     tallystick channel redeem VOUCHER … -k bob                  the latest voucher per channel
 
 `open` saves a new channel key as `keys/channel-CHANNEL.key` next to the profile, where `voucher`
@@ -34,7 +34,6 @@ from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
-    JsonOption,
     Options,
     PaymentOptions,
     receipt_data,
@@ -180,23 +179,45 @@ def voucher(
 
 @app.command()
 def check(
+    options: Options,
     voucher: Annotated[
         str, typer.Argument(help="Voucher to verify, as printed by `channel voucher`.")
     ],
     channel_key: Annotated[
-        str, typer.Option(help="The channel's public key, 64 hexadecimal digits.")
-    ],
-    as_json: JsonOption = False,
+        str, typer.Option(help="Public key that must have signed it, besides the channel's.")
+    ] = "",
 ) -> None:
-    """Verify a voucher's signature offline."""
+    """Check that the ledger would pay a voucher in full, as its payee.
+
+    Exits with code 1 if the voucher exceeds the deposit, or if the channel is closed or closing.
+    """
     signed = Voucher.from_hex(voucher)
-    signed.verify(_parse_public_key(channel_key))
-    Report(
+    if channel_key:
+        signed.verify(_parse_public_key(channel_key))
+    with options.session(owner=_party_matcher(signed.channel, of_payer=False)) as opened:
+        row = _fetch_channel(opened, signed.channel)
+        signed.verify(row.key)
+        if signed.ledger_id != opened.client.ledger_id:
+            raise InvalidArgument("The voucher is for another ledger.")
+        total = opened.format_for(signed.cumulative, row.payee_account)
+        if not row.is_open or row.closes_at_ns:
+            raise CommandFailed(
+                f"Channel {row.channel.hex()} is {'closing' if row.is_open else 'closed'}.",
+                advice="Redeem the latest voucher now." if row.is_open else "Serve nothing more.",
+            )
+        if signed.cumulative > row.deposit:
+            deposit = opened.format_for(row.deposit, row.payee_account)
+            raise CommandFailed(
+                f"The voucher is for {total}, but the channel's deposit is only {deposit}.",
+                advice="Ask the payer to run `tallystick channel top-up`.",
+            )
+        rest = opened.format_for(max(0, signed.cumulative - row.paid), row.payee_account)
+        facts = [*_terms(opened, row), *(("warning", each) for each in _warnings(opened, row))]
+    options.report(
         _voucher_data(signed),
-        f"Signed: the channel {signed.channel.hex()} owes {signed.cumulative} minor units in "
-        "total. It pays only up to its deposit, and only until it closes: check both with "
-        "`tallystick channel show`.",
-    ).print(as_json=as_json)
+        f"The voucher pays {total} in total, of which {rest} is not redeemed yet.",
+        facts,
+    )
 
 
 @app.command()
@@ -277,12 +298,7 @@ def show(options: Options, channel: _Channel) -> None:
     """
     channel_id = _parse_channel_id(channel)
     with options.session(owner=_party_matcher(channel_id)) as opened:
-        (row,) = opened.client.channels.get([channel_id])
-        if row is None:
-            raise CommandFailed(
-                f"Channel {channel_id.hex()} not found, or not visible to this key.",
-                advice="Check the ID and -k. Closed channels are eventually pruned.",
-            )
+        row = _fetch_channel(opened, channel_id)
         rest, paid = (opened.format_for(steps, row.payee_account) for steps in (row.rest, row.paid))
         warnings = _warnings(opened, row)
         facts = [*_terms(opened, row), *(("warning", each) for each in warnings)]
@@ -298,6 +314,16 @@ def show(options: Options, channel: _Channel) -> None:
         + ("left." if row.is_open else "returned."),
         facts,
     )
+
+
+def _fetch_channel(opened: Session, channel: ChannelId) -> ChannelRow:
+    (row,) = opened.client.channels.get([channel])
+    if row is None:
+        raise CommandFailed(
+            f"Channel {channel.hex()} not found, or not visible to this key.",
+            advice="Check the ID and -k. Closed channels are eventually pruned.",
+        )
+    return row
 
 
 def _terms(opened: Session, row: ChannelRow) -> list[tuple[str, str]]:

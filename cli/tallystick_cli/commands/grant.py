@@ -391,8 +391,7 @@ def _report_rows(
         if paid.given_back:
             yield row("given back by", name, paid.given_back)
     if each.share_millionths is not None:
-        what = "share paid (estimate)" if each.unread else "share paid"
-        yield (grant, what, "", "", f"{Decimal(each.share_millionths) / RATIO_UNITS:.2%}")
+        yield (grant, "share paid", "", "", f"{Decimal(each.share_millionths) / RATIO_UNITS:.2%}")
     yield row("returned to", opened.book.account_name(each.grant.terms.pool_account), each.returned)
     yield row("on hold", "", each.columns.debits_pending)
     yield row("left", "", each.columns.balance - each.columns.debits_pending)

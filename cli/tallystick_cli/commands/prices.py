@@ -206,7 +206,7 @@ def charge(
         for part in made.parts
         if part.billed > part.count
     ]
-    notes += [*model_notes(reading, served), *made.notes]
+    notes += model_notes(reading, served)
     Report(
         {"usage": str(used), "notes": notes, **made.as_json()},
         f"{format_amount(made.amount_nano, made.unit, 9)} for {used}.",

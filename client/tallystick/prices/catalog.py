@@ -7,7 +7,7 @@ deep: Azure sells OpenAI's models at prices that only OpenAI's list states.
 """
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from tallystick.prices.errors import UnknownModel, Unpriced
 from tallystick.prices.import_report import ImportReport, Item, Reason
@@ -27,12 +27,10 @@ class Found:
     Attributes:
         provider: The provider whose card has the prices, which may be a fallback provider.
         model: The model's name on that card.
-        is_guess: Whether the catalog lacks the requested name and this is only a similar one.
     """
 
     provider: str
     model: str
-    is_guess: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,14 +101,19 @@ class PriceCatalog:
         """Resolves a model name using the catalog's matching rules and fallback providers.
 
         Raises:
-            UnknownModel: The model is not found.
+            UnknownModel: The model is not found, or only a pattern of another model matches it.
         """
         for place in self._provider_candidates(provider):
             rules = self.rules.get(place)
             name = rules.find(model) if rules is not None else model
             known = any(card.provider == place and name in card.models for card in self.cards)
             if name is not None and known:
-                return Found(place, name, rules is not None and not rules.names(model, name))
+                if rules is None or rules.names(model, name):
+                    return Found(place, name)
+                raise UnknownModel(
+                    f"Price catalog {self.name} does not list {model}, only the similar {name}.",
+                    advice=f"If both have the same prices, name {name}.",
+                )
             if name is not None and rules is not None:
                 break  # the first matching rule wins, even if it leads to no price
         raise UnknownModel(
@@ -130,19 +133,13 @@ class PriceCatalog:
     ) -> Charge:
         """Calculates the charge for a usage of a provider's model at a given time.
 
-        If the model was matched only approximately, the charge has a note that says so.
-
         Raises:
             UnknownModel: The model is not in the catalog.
             Unpriced: A used meter has no price.
         """
         found = self.find(provider, model)
         card = self.card(found.provider, at_ns, unit)
-        charge = card.price(usage, Served(found.model, at_ns, tier, region))
-        if not found.is_guess:
-            return charge
-        note = f"the catalog does not list {model}; priced as {found.model}"
-        return replace(charge, notes=(note,))
+        return card.price(usage, Served(found.model, at_ns, tier, region))
 
     def offers(
         self,

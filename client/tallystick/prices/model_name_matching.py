@@ -103,7 +103,7 @@ class ModelRules:
         Provider prefixes, date suffixes and similar decorations are ignored.
         """
         rules = [rule for rule, each in self.models if each == model]
-        said = any(rule.names(name.lower()) for rule in rules)
+        said = any(rule.names(each) for rule in rules for each in (name.lower(), bare_name(name)))
         return said or bare_name(name) == bare_name(model)
 
     def _first_match(self, name: str) -> str | None:

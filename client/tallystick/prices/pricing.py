@@ -67,13 +67,11 @@ class Charge:
         unit: The currency or other unit, such as USD.
         card: The digest of the rate card version that was applied.
         parts: One part per meter used, in meter order.
-        notes: Warnings to read before relying on the charge.
     """
 
     unit: str
     card: bytes
     parts: tuple[Part, ...]
-    notes: tuple[str, ...] = ()
 
     @property
     def micro_nano(self) -> int:

@@ -15,12 +15,9 @@ Source: docs/guides/statements.md. Only functions with a `client` read the ledge
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
 from typing import Any, Final
 
-from tallystick import limits
 from tallystick.client import Client
-from tallystick.reading.history import HistoryFilter, Outcome
 from tallystick.reading.posting import CHARGES, GIVES_BACK, Posting, Side
 from tallystick.resources.grants import GrantState
 from tallystick.statements.cache.projection_sync import Compared, catch_up, compare
@@ -28,7 +25,6 @@ from tallystick.statements.cache.sqlite_projection import Projection
 from tallystick.statements.statement import Columns
 from tallystick_ledger.ids import AccountId, PrincipalId, grant_account
 from tallystick_ledger.limits import RATIO_UNITS
-from tallystick_ledger.records import Capture, Kind, Meter
 
 _CHARGES: Final = frozenset({"CAPTURE", "METER"})
 _RETURNS: Final = frozenset({"GRANT_RETURN", "CLAW_BACK"})
@@ -84,8 +80,8 @@ class GrantReport:
         back_to_pool: Refunds paid to the pool after the grant ended. Included in `given_back`.
         passed: Payments from the grant's payees to the grantee, among the tracked accounts.
         unread: Payee accounts whose history could not be read.
-        share_millionths: What the grant paid of its calls, before refunds, or None without calls.
-            With `unread` accounts, it is an estimate from the grant's latest payments.
+        share_millionths: What the grant paid of its calls, before refunds, or None if it has no
+            calls, or with `unread` accounts.
     """
 
     grant: GrantState
@@ -294,9 +290,8 @@ def gather(
     charges = _charges_by_call((x for each in books.values() for x in each), Side.CREDIT)
     for index, account in enumerate(own):
         report = with_passed(reports[index], books, owners)
-        # A call's whole cost is in its payee's history. Without that, it is estimated.
-        costs = _stated_costs(client, account) if report.unread else charges
-        share = _share(_all_postings(projection, account), costs)
+        # Only a call's payee has its whole cost in its history.
+        share = None if report.unread else _share(_all_postings(projection, account), charges)
         reports[index] = replace(report, share_millionths=share)
     return Gathered(tuple(reports), owners, compared)
 
@@ -308,23 +303,6 @@ def _charges_by_call(postings: Iterable[Posting], side: Side) -> Counter[_Call]:
         if each.cause in CHARGES and each.side is side:
             charges[each.sequence if each.cause == "METER" else each.origin] += each.amount
     return charges
-
-
-def _stated_costs(client: Client, grant: AccountId) -> Counter[_Call]:
-    """Returns the costs of a grant's latest calls, as the records in its own history state them.
-
-    That history lacks the captures to which the grant contributed nothing. Captures are cumulative,
-    so a hold's cost is its largest capture.
-    """
-    costs = Counter[_Call]()
-    wanted = HistoryFilter((Kind.CAPTURE, Kind.METER), Outcome.EXECUTED)
-    entries = client.history(grant, wanted=wanted, with_conts=True)
-    for entry in islice(entries, limits.GRANT_SHARE_SAMPLE):
-        if isinstance(record := entry.record, Capture):
-            costs[record.hold] = max(costs[record.hold], record.amount)
-        elif isinstance(record, Meter):
-            costs[entry.sequence] = record.amount
-    return costs
 
 
 def _share(own: Sequence[Posting], costs: Counter[_Call]) -> int | None:

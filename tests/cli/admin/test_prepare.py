@@ -83,6 +83,7 @@ def test_clients_get_the_public_addresses(public: str, endpoints: tuple, name: s
         (f"{THREE} --public x:0", "Invalid --public value: 'x:0'"),
         (f"{THREE} --metrics-host x:9", "Invalid --metrics-host value"),
         (f"{THREE} --quorum 2", "Invalid genesis"),
+        (f"{THREE} --operator {'ab' * 32}", "Pass --quorum"),
         (f"{THREE} --request missing.json", "missing.json"),
     ],
 )

@@ -189,6 +189,20 @@ def test_cards_under_different_provider_names_are_independent(run: Run) -> None:
     assert again["card"] == first["card"]
 
 
+@pytest.mark.usefixtures("at_once")
+def test_the_last_event_of_a_stream_is_not_billed_at_a_guessed_tier(run: Run) -> None:
+    tiered = ACME | {"input_cost_per_token_priority": 3e-6, "output_cost_per_token_priority": 4e-6}
+    (card,) = publish(run, {"m": tiered}, "--in", "0")["cards"]
+    take = ("reserve", "till", "shop", "1 USD", "--card", card["card"], "--model", "m")
+    hold = run(*take, "--tier", "priority", "--tier", "standard", "--json").json["hold"]
+    usage = {"input_tokens": 1000, "cache_read_input_tokens": 0, "output_tokens": 10}
+    event = {"type": "message_delta", "usage": usage}
+    Path("answer.json").write_text(json.dumps(event))
+    bill = ("capture", hold, "--answer", "answer.json", "-k", "bob", "--json")
+    assert run(*bill).exit_code == 2
+    assert run(*bill, "--tier", "priority").json["captured"] == "3040000"
+
+
 @pytest.mark.extended
 @pytest.mark.usefixtures("at_once")
 def test_billing_reports_unstated_cache_tokens_and_model_mismatch(run: Run) -> None:

@@ -88,3 +88,10 @@ def test_genesis_defaults_to_the_newest_rules(tmp_path: Path) -> None:
     genesis = Genesis.decode(layout.genesis)
     assert (genesis.rules_version, genesis.origin) == (5, "example.org/y")
     assert (GenesisParameters().operator_quorum, genesis.operator_quorum) == (1, 1)
+
+
+def test_several_operators_need_a_stated_quorum(run):
+    keys = [f"--operator={SigningKey(bytes([n]) * 32).public_key.hex()}" for n in (1, 2)]
+    for words in (["genesis.bin", *keys], ["local", "--template", "marketplace", keys[0]]):
+        refused = run("genesis", "new", *words)
+        assert (refused.exit_code, "--quorum" in refused.err) == (2, True)

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from tallystick import UnknownModel
 from tallystick.prices import PriceCatalog, parse_usage
 from tallystick.prices.json_numbers import Json
 from tallystick.prices.model_name_matching import ModelRules, RuleUnreadable, parse_rule
@@ -90,10 +91,10 @@ def test_worst_case_allowed_pattern_matches_quickly() -> None:
     assert time.process_time() - begin < 1
 
 
-def test_prefix_matched_model_is_noted_in_the_charge(genai: PriceCatalog) -> None:
-    """A prefix rule also matches newer models, and the charge reports that."""
+def test_a_model_that_only_a_prefix_matches_has_no_price(genai: PriceCatalog) -> None:
     used, at_ns = parse_usage("input=1000"), 1_790_000_000 * 10**9
-    note = genai.price("anthropic", "claude-opus-5-5", used, at_ns).notes
-    assert note == ("the catalog does not list claude-opus-5-5; priced as claude-opus-5",)
-    for provider, model in (("openai", "gpt-5-mini-2025-08-07"), ("anthropic", "claude-opus-5")):
-        assert not genai.price(provider, model, used, at_ns).notes
+    for provider, model in (("anthropic", "claude-opus-5-5"), ("openai", "gpt-5-nano-pro")):
+        with pytest.raises(UnknownModel):
+            genai.price(provider, model, used, at_ns)
+    for model in ("gpt-5-mini", "gpt-5-mini-2025-08-07"):
+        assert genai.price("openai", model, used, at_ns).amount_nano == 250_000

@@ -10,15 +10,15 @@ from tallystick import AsyncClient, InvalidArgument, Signer, SigningKey
 DAY_S = 86_400
 
 
-async def party(client):
-    key = SigningKey.generate()
+async def party(client, number):
+    key = SigningKey(bytes([number]) * 32)
     return Signer(key, (await client.principals.register(key)).id)
 
 
 async def test_a_number_that_a_restore_has_freed_needs_its_payer(tmp_path):
-    with memory_ledgers(tmp_path) as (ledger,):
-        async with AsyncClient.from_profile(tmp_path) as client:
-            seller, buyer = await party(client), await party(client)
+    with memory_ledgers(tmp_path / "ledger") as (ledger,):
+        async with AsyncClient.from_profile(tmp_path / "ledger") as client:
+            seller, buyer = await party(client, 71), await party(client, 72)
             unit = (await client.units.create("USD", exponent=2, issuer=seller.principal)).id
             till, ann, eve = [
                 (await client.accounts.open(unit, signer=x)).id for x in (seller, buyer, buyer)

@@ -106,11 +106,12 @@ def test_report_shows_payees_to_sponsor_and_round_trips_to_auditor(say: Say) -> 
     made = say("grant make pool alice 50 USD --ratio 0.4 --cap 2 -k city").out
     assert "up to 5.00 USD" in made
     capped = re.search(r"grant (\w{32})", made)[1]
-    for hold in (5, 20):  # the grant pays 0.40 and 0.10
+    for hold in (5, 20):
         held = say(f"reserve till shop {hold} USD -k alice --json").json["hold"]
         for total in ("0.50", "1"):
             say(f"capture {held} {total} USD -k bob")
-    for key in ("city", "auditor"):
-        assert "25.00%" in say(f"grant report {capped} --principal city -k {key}").out
+    for key, share in (("city", None), ("auditor", 400_000)):
+        (shown,) = say(f"grant report {capped} --principal city -k {key} --json").json["grants"]
+        assert shown["share_millionths"] == share
     made = say("grant make pool alice 1 USD --ratio 0.4 --cap '2 USD' -k city").out
     assert "up to 2.50 USD" in made

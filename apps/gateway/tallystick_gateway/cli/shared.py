@@ -25,7 +25,6 @@ from tallystick import (
     UnitId,
 )
 from tallystick.texts.address_book import AccountEntry, AddressBook, require_name
-from tallystick.texts.escaping import for_terminal
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick.texts.text_files import read_json
 from tallystick.texts.timestamps import parse_instant
@@ -246,8 +245,10 @@ def routes_of(
         most = max_output if priced is None or "output" in priced else 0  # an embedding model
         said = {"upstream": upstream, "max_output": most, "prices": priced}
         routes[each] = validate_settings(Route, said, "The options")
-        for warning in short_band_warnings(each, priced or ()):
-            typer.echo(for_terminal(f"Warning: {warning}"), err=True)
+        if doubts := short_band_warnings(each, priced or ()):
+            raise InvalidArgument(
+                doubts[0], advice="If you mean so few tokens, add the band in gateway.toml."
+            )
     return routes
 
 

@@ -31,7 +31,7 @@ _ALL: Final = (
     "output_tokens",
 )
 _OF_THE_MESSAGE: Final = frozenset({"message", "fallback_message"})
-_PART_NOTE: Final = (
+PART_NOTE: Final = (
     "this is only the last event of a stream; the tier and speed are in its first event"
 )
 _ON_TOP: Final = frozenset({"compaction", "advisor_message"})
@@ -43,7 +43,7 @@ def read(body: Counts) -> Reading:
     model = body.text("model")
     notes: tuple[str, ...] = ()
     if body.text("type") == "message_delta" and not model:
-        notes = (_PART_NOTE,)
+        notes = (PART_NOTE,)
         if usage.optional("cache_creation_input_tokens") and not usage.has("cache_creation"):
             where = usage.where("cache_creation")
             raise UsageRefused(

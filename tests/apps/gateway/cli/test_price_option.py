@@ -11,10 +11,10 @@ def routes(price):
     return routes_of("http://127.0.0.1:1/v1", "m", price, None, "USD", 100)
 
 
-@pytest.mark.parametrize(("above", "warns"), [(32, True), (999, True), (1_000, False)])
-def test_a_threshold_that_may_mean_thousands_is_kept_with_a_warning(capsys, above, warns):
-    assert routes(f"input=1,output=4,input_above_{above}=2")["m"].prices[f"input_above_{above}"]
-    assert (f"write _above_{above}000" in capsys.readouterr().err) is warns
+def test_a_threshold_that_may_mean_thousands_is_refused():
+    with pytest.raises(InvalidArgument, match="_above_999000"):
+        routes("input=1,output=4,input_above_999=2")
+    assert routes("input=1,output=4,input_above_1000=2")["m"].prices["input_above_1000"] == "2"
 
 
 @pytest.mark.extended
