@@ -73,8 +73,9 @@ def reprice(market, call):
     excess = payment.left - price(usage, call.prices)
     line = f"reprice {payment.number} --usage {usage_text(usage)}"
     ran = market.profile.run(line, call.seller)
-    if len(call.payments) > 1 or "claim" in call.situations:
+    if len(call.payments) > 1 or call.charged > payment.amount:
         assert (ran.exit_code, "--call" in ran.err) == (2, True), f"repriced a part: {ran}"
+        _correct_call(market, call, f"{line} --call", price(usage, call.prices))
     elif call.model == "timed" and is_morning(payment.at_ns) != is_morning(call.started_ns):
         assert ran.exit_code, f"repriced at another hour's price: {ran}"
     elif ran.exit_code and call.card != market.card(call.seller)[0] and excess > 0:

@@ -48,7 +48,8 @@ def market(tmp_path_factory):
         corrections.refund(made, bought[1])
         corrections.refund_by_sdk(made, made.transfer(("ann.usd", "shop.usd")))
         made.exchange()
-        corrections.reprice(made, calls.buy_on_credit(made, "ann.usd"))
+        corrections.reprice(made, calls.buy(made, "ann.usd", 1))
+        corrections.refund(made, calls.buy_on_credit(made, "ann.usd"))
         made.wait_for_month_end(-60)
         corrections.refund_call(made, bought[1])
         yield made

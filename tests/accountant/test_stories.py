@@ -61,9 +61,9 @@ def test_a_receipt_leads_to_the_whole_call(market):
     views.balances(market)
 
 
-def test_a_repricing_counts_the_claim(market):
+def test_a_refund_counts_the_claim(market):
     call = calls.buy_on_credit(market, "ann.usd")
-    corrections.reprice(market, call)
+    corrections.refund(market, call)
     assert call.debt
     views.sellers_bill(market, market.months[0], "shop")
 
