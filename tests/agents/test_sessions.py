@@ -18,7 +18,7 @@ from tests.agents.vendor import ANSWER, SUBTASK_ANSWER, SUMMARY, TASK, ScriptedV
 from tests.apps.console.browsing import Visitor, text
 from tests.apps.console.conftest import eventually, skip_notice
 from tests.apps.gateway.fake_vendor import running_vendor
-from tests.cluster.shop_guide import invoke, model_server, running_shop
+from tests.cluster.shop_guide import PRICE, invoke, model_server, running_shop
 from tests.earlier_clock import earlier_clock
 
 from tallystick_cluster.layout import free_addresses
@@ -128,7 +128,7 @@ def shop(tmp_path_factory):
     with (
         earlier_clock(900) as behind_ns,
         model_server() as own,
-        running_shop(home, own.url, "--listen", address) as (_, link),
+        running_shop(home, own.url, *PRICE, "--listen", address) as (_, link),
     ):
         origin = f"http://{address}"
         yield AgentShop(home / "shop", origin, Visitor(origin, link.partition("#")[2]), behind_ns)

@@ -23,7 +23,7 @@ from tests.apps.gateway.billing_vendors import (
 from tests.apps.gateway.fake_vendor import KEY, running_vendor
 from tests.apps.gateway.monitoring.cures import cured
 from tests.browser.tour import check_layout, chromium, click, log_in, submit
-from tests.cluster.shop_guide import running_shop
+from tests.cluster.shop_guide import PRICE, running_shop
 from tests.earlier_clock import earlier_clock
 
 from tallystick.prices.data import LITELLM_DATE
@@ -93,7 +93,10 @@ def clock():
 def seller(home, origin, clock):  # noqa: ARG001 - the shop must start under it
     with (
         running_vendor(key="", models={"own": "completion"}) as own,
-        running_shop(home, own.url, "--listen", origin.removeprefix("http://")) as (_, link),
+        running_shop(home, own.url, *PRICE, "--listen", origin.removeprefix("http://")) as (
+            _,
+            link,
+        ),
         chromium() as browser,
     ):
         (home / "shop/keys").rename(home / "offline")

@@ -3,7 +3,7 @@
 import pytest
 from tests.apps.console.fake_provider import running_provider
 from tests.browser.tour import check_layout, chromium, click, log_in, new_page, submit
-from tests.cluster.shop_guide import model_server, running_shop
+from tests.cluster.shop_guide import PRICE, model_server, running_shop
 
 from tallystick_cluster.layout import free_addresses
 
@@ -23,7 +23,7 @@ CHOICES = {"sre research": ["Operator", "research"], "admins sre": ["Seller", "O
 def test_each_offered_role_logs_the_person_in(tmp_path):
     (address,) = free_addresses(1)
     with model_server() as model, running_provider() as provider, chromium() as browser:
-        with running_shop(tmp_path, model.url, "--listen", address) as (_, link):
+        with running_shop(tmp_path, model.url, *PRICE, "--listen", address) as (_, link):
             seller = log_in(browser, link)
             click(seller, "link", "Customers")
             submit(seller, "Add customer", name="research")

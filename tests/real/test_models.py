@@ -12,7 +12,7 @@ from tests.apps.console.browsing import steps
 from tests.apps.gateway.conftest import HELLO
 from tests.apps.gateway.fake_vendor import KEY, running_vendor
 from tests.browser.tour import DESKTOP, PHONE, chromium, click, log_in, submit
-from tests.cluster.shop_guide import invoke, running_shop
+from tests.cluster.shop_guide import PRICE, invoke, running_shop
 from tests.real.llama import wait_for
 
 from tallystick_cluster.layout import free_addresses
@@ -94,7 +94,7 @@ def test_models_need_no_terminal_and_no_offline_key(llama, embedding_server, tmp
         running_vendor() as vendor,
     ):
         with (
-            running_shop(tmp_path, first.url, "--listen", listen) as started,
+            running_shop(tmp_path, first.url, *PRICE, "--listen", listen) as started,
             chromium() as browser,
         ):
             (tmp_path / "shop/keys").rename(tmp_path / "offline")

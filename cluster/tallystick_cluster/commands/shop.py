@@ -26,7 +26,7 @@ from tallystick_cluster.layout import CLUSTER_FILE
 from tallystick_cluster.shop import backup as backups
 from tallystick_cluster.shop import setup
 from tallystick_cluster.shop.directory import Shop
-from tallystick_cluster.shop.models import DEFAULT_PRICE, MAX_MODELS, choose_routes, read_amount
+from tallystick_cluster.shop.models import MAX_MODELS, choose_routes, read_amount, server_of
 from tallystick_cluster.shop.restore import restore as restore_shop
 from tallystick_cluster.shop.run import StartOptions, advising_restore, run
 from tallystick_gateway import Route, Settings
@@ -87,7 +87,11 @@ _SecretVariable = Annotated[
 ]
 _Price = Annotated[
     str,
-    typer.Option(help=f"Per million tokens. Default: ask, or without a terminal {DEFAULT_PRICE}."),
+    typer.Option(help="Per million tokens: input=0.15,output=0.60. Default: ask in the terminal."),
+]
+_MaxOutput = Annotated[
+    int | None,
+    typer.Option(help="Most output tokens of a response; 0 for embeddings. Default: the model's."),
 ]
 _Directory = Annotated[Path, typer.Option("--dir", "-d", help="The shop's directory.")]
 _Host = Annotated[
@@ -123,11 +127,11 @@ def shop(
     price: _Price = "",
     price_list: shared.PriceList = None,
     unit: Annotated[str, typer.Option(help="The symbol of the currency.")] = "USD",
-    max_output: shared.MaxOutput = 4096,
+    max_output: _MaxOutput = None,
     secret_variable: _SecretVariable = "",
     daily: Annotated[str, typer.Option(help="The most top-ups, and refunds, in a day.")] = "1000",
     listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
-    url: Annotated[str | None, typer.Option(help="The public address, behind a TLS proxy.")] = None,
+    url: Annotated[str | None, typer.Option(help="The public address. It needs a backup.")] = None,
     title: Annotated[str, typer.Option(help="The name on the console's pages.")] = "Tallystick",
     time_zone: Annotated[str, typer.Option(help="The zone of days and months.")] = "UTC",
     directory: _Directory = Path("shop"),
@@ -155,11 +159,12 @@ def shop(
                 "Missing the URL of your model server, such as http://HOST:PORT/v1.",
                 advice=f"It is needed because {directory} has no shop yet.",
             )
-        server = _server(upstream, secret_variable, max_output)
+        server = server_of(upstream, secret_variable, max_output)
         routes = choose_routes(server, model, price, price_list, _checked_unit(unit))
         pages = {"url": url, "title": title, "time_zone": time_zone}
         checked = _check_settings(directory, unit=unit, routes=routes, listen=listen, console=pages)
         _check_names(routes)
+        backups.require_if_public(place, checked, backup)
         limit = read_amount(daily, unit, "--daily")
         plan = setup.ShopPlan(unit, routes, listen, checked.console or Console(), limit)
     logging.basicConfig(format=LOG_FORMAT, level=logging.WARNING)
@@ -176,7 +181,7 @@ def shop(
             if restore:
                 restore_shop(place, restore, partial(_confirm_restore, is_sure=yes))
             if plan is None:
-                _apply_later_options(place, context)
+                _apply_later_options(place, context, backup)
             options = StartOptions(plan, backup, host, release, new_backup, link)
             run(place, options, lambda settings: typer.echo(_ready_message(place, settings)))
 
@@ -220,7 +225,7 @@ def _confirm_restore(description: str, *, is_sure: bool) -> None:
         typer.confirm("Restore the shop, and start it?", abort=True)
 
 
-def _apply_later_options(place: Shop, context: typer.Context) -> None:
+def _apply_later_options(place: Shop, context: typer.Context, backup: str) -> None:
     """Applies a first --url, and the addresses of a restored shop. Warns about other options.
 
     Otherwise the settings win, because a service may repeat the first command for years.
@@ -248,13 +253,8 @@ def _apply_later_options(place: Shop, context: typer.Context) -> None:
                 err=True,
             )
             continue
-        Settings.from_file_content(path, file.unwrap())
+        backups.require_if_public(place, Settings.from_file_content(path, file.unwrap()), backup)
         write_text(path, file.as_string())
-
-
-def _server(upstream: str, secret_variable: str, max_output: int) -> Route:
-    given = {"upstream": upstream, "secret_variable": secret_variable, "max_output": max_output}
-    return validate_settings(Route, given, "The options")
 
 
 def _checked_unit(unit: str) -> str:

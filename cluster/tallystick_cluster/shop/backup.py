@@ -5,6 +5,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 from tallystick import (
     ConfigurationError,
@@ -16,6 +17,7 @@ from tallystick import (
 )
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import load_book
+from tallystick_admin.addresses import is_loopback, parse_host
 from tallystick_admin.backup.archive.files import Backup
 from tallystick_admin.backup.locations import open_storage
 from tallystick_admin.commands.error_conversion import error_text
@@ -24,6 +26,7 @@ from tallystick_cli.support.formatting import moment
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Progress, Shop, ShopState
+from tallystick_gateway import Settings
 from tallystick_gateway.problems.seller_problems import Problem, ProblemKind, translatable
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
@@ -63,6 +66,31 @@ def resolve_option(shop: Shop, location: str) -> tuple[str, str]:
         if str(path) == shop.state.backup_link and not path.exists():
             return shop.state.backup, str(path)
     return resolved, str(path) if any(x.is_symlink() for x in (path, *path.parents)) else ""
+
+
+def require_if_public(shop: Shop, settings: Settings, location: str) -> None:
+    """Raises `InvalidArgument` for a shop without a backup that is public or takes cards.
+
+    `location` is the value of --backup. Whether the backup can be reached does not matter.
+    """
+    if location or shop.state.backup:
+        return
+    url = settings.console and settings.console.url
+    if settings.top_up and settings.top_up.stripe:
+        reason = "takes payments through Stripe"
+    elif url and not is_loopback(urlsplit(url).hostname or ""):
+        reason = f"has the public address {url}"
+    elif not is_loopback(parse_host(settings.listen)):
+        reason = f"listens for other machines on {settings.listen}"
+    else:
+        return
+    advice = "Add --backup once, with a directory on another machine's disk or s3://BUCKET/PREFIX."
+    if shop.state.is_ready and not shop.operator_key_file.exists():
+        advice += f" For that start, copy the offline folder to {shop.offline_folder}."
+    raise InvalidArgument(
+        f"A shop that {reason} needs a backup, because a lost disk would lose every balance.",
+        advice=advice,
+    )
 
 
 def require_usable(shop: Shop, location: str) -> None:

@@ -11,23 +11,35 @@ import typer
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.escaping import for_terminal
+from tallystick.texts.settings_files import validate_settings
 from tallystick_cluster.dev.directory import DECIMALS
 from tallystick_gateway import Route
 from tallystick_gateway.cli.shared import routes_of
 from tallystick_gateway.facts.lookup import FactLookup
 from tallystick_gateway.facts.model import ModelFacts, ModelKind
-from tallystick_gateway.limits import DISCOVERY_S
+from tallystick_gateway.limits import DISCOVERY_S, MAX_AUTO_CAP
 from tallystick_gateway.settings import FREE
+from tallystick_gateway.settings.routes import AUTO
 from tallystick_gateway.upstreams.server_check import read_status, warnings_of
 
-DEFAULT_PRICE: Final = "input=0.15,output=0.60"
 MAX_MODELS: Final = 8  # more need a price list
+
+
+def server_of(upstream: str, secret_variable: str, max_output: int | None) -> Route:
+    """Returns the settings that a new shop's routes share."""
+    given = {"upstream": upstream, "secret_variable": secret_variable, "max_output": max_output}
+    if max_output is None:
+        given |= {"max_output": MAX_AUTO_CAP, "default_output": AUTO}
+    return validate_settings(Route, given, "The options")
 
 
 def choose_routes(
     server: Route, model: str, price: str, price_list: Path | None, unit: str
 ) -> dict[str, Route]:
-    """Returns the routes for the command's options. `server` has the settings that they share."""
+    """Returns the routes for the command's options. `server` has the settings that they share.
+
+    If its `default_output` is "auto", each model's own output limit replaces its `max_output`.
+    """
     lookup = FactLookup(time.time_ns)
     models = _list_models(server, model, lookup, has_list=price_list is not None)
     if price_list:
@@ -50,6 +62,8 @@ def choose_routes(
             _warn(f"{each.name} is sold below its vendor's list prices{when}: {prices}.")
         image_tokens = each.image_tokens if route.max_output else 0
         changes = {"secret_variable": server.secret_variable, "image_tokens": image_tokens}
+        if route.max_output and server.default_output == AUTO:
+            changes |= {"max_output": each.max_output or server.max_output, "default_output": AUTO}
         routes[each.name] = route.model_copy(update=changes)
     return routes
 
@@ -97,14 +111,16 @@ def _sellable(server: Route, models: list[ModelFacts], *, is_chosen: bool) -> li
 
 
 def _priced_route(server: Route, model: str, price: str, unit: str, *, is_chat: bool) -> Route:
-    if not price and _has_terminal():
+    if not price:
+        if not _has_terminal():
+            raise InvalidArgument(
+                f"Missing the price of {model}, and there is no terminal to ask for it.",
+                advice=f"Pass --price input=AMOUNT,output=AMOUNT in {unit} per million tokens, or "
+                "--prices with a price list.",
+            )
         meters = ("input", "output") if is_chat else ("input",)
         price = ",".join(f"{meter}={_ask_price(model, meter, unit)}" for meter in meters)
-    given = price or DEFAULT_PRICE
-    route = routes_of(server.upstream, model, given, None, unit, server.max_output)[model]
-    if not price:
-        _warn(f"{model} has default prices, perhaps below your cost. Confirm them in the console.")
-        route = route.model_copy(update={"prices_confirmed": False})
+    route = routes_of(server.upstream, model, price, None, unit, server.max_output)[model]
     if not is_chat:
         prices = {x: text for x, text in (route.prices or {}).items() if x in {"input", "request"}}
         return route.model_copy(update={"max_output": 0, "prices": prices})

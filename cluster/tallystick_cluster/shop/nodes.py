@@ -69,12 +69,18 @@ def wait_for_leader(shop: Shop, timeout_s: float = float("inf")) -> None:
             return
         down, waited_s = _down(layout), time.monotonic() - started_s
         if 2 * len(down) >= len(voters) or waited_s > timeout_s:
-            reasons = (f"node {x} has exited: {manage.log_tail(layout, x)}" for x in sorted(down))
+            reasons = (_why_down(layout, each) for each in sorted(down))
             raise NodeFailedError("\n".join(reasons) or "the ledger has no leader")
         if waited_s > limits.SLOW_START_S and not has_explained:
             has_explained = True
             typer.echo(_describe_wait(shop, voters, {each.raft_id for each in found}), err=True)
         time.sleep(20 * POLL_S if has_explained else 2 * POLL_S)
+
+
+def _why_down(layout: ClusterLayout, raft_id: int) -> str:
+    if not (directory := layout.node_directory(raft_id)).is_dir():
+        return f"node {raft_id} cannot start, because {directory} is missing"
+    return f"node {raft_id} has exited: {manage.log_tail(layout, raft_id)}"
 
 
 def _voters(layout: ClusterLayout) -> frozenset[int]:

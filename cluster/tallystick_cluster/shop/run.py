@@ -110,6 +110,7 @@ def running_ledger(shop: Shop, options: StartOptions) -> Iterator[Settings]:
             if options.plan is not None:
                 setup.set_up(shop, options.plan)
             settings = Settings.load(shop.gateway)
+            backup.require_if_public(shop, settings, options.backup)  # after an interrupted set-up
             if options.host:
                 nodes.set_host(shop, options.host)
             if shop.state.is_just_restored:
@@ -136,8 +137,9 @@ def check(shop: Shop, options: StartOptions) -> Progress:
     """Raises unless the shop's files are intact and current. Returns how far its backup has got."""
     with advising_restore(shop):
         keeps_backup = bool(shop.state.backup) and not options.is_new_backup(shop)
-        contents.load_settings(shop, has_backup=keeps_backup)
+        settings = contents.load_settings(shop, has_backup=keeps_backup)
         contents.check_journal(shop)
+    backup.require_if_public(shop, settings, options.backup)
     if shop.state.why_replaced:
         raise ShopReplacedError(shop, shop.state.why_replaced)
     reached = _consult_backup(shop, options)
@@ -234,9 +236,9 @@ def advising_restore(shop: Shop, *, about: str = "") -> Iterator[None]:
     With `about`, only an error that names this path counts.
     """
 
-    def advice_for(cause: str) -> str:
+    def advice_for(cause: str, without_backup: str = "") -> str:
         would_help = about in cause and not any(each in cause for each in _NOT_DAMAGE)
-        return shop.restore_advice() if would_help else ""
+        return (shop.restore_advice() or without_backup) if would_help else ""
 
     try:
         yield
@@ -244,7 +246,11 @@ def advising_restore(shop: Shop, *, about: str = "") -> Iterator[None]:
         error.advice = f"{error.advice} {advice_for(error.details)}".strip()
         raise
     except NodeFailedError as error:
-        raise CommandFailed(f"{error}.", advice=advice_for(str(error))) from error
+        without_backup = (
+            "If the node's files are lost, put back your own copy of the shop's folder. The shop "
+            "has no backup that `tallystick shop --restore` could use."
+        )
+        raise CommandFailed(f"{error}.", advice=advice_for(str(error), without_backup)) from error
 
 
 def _with_timeout(job: Callable[[], _T]) -> _T:

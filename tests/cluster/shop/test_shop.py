@@ -112,7 +112,9 @@ def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
     [
         ((), "Missing the URL"),
         (("closed",), "does not respond"),
-        (("URL", "--price", "input=1,output=a"), "Invalid price"),
+        (("UNPRICED", "--price", "input=1,output=a"), "Invalid price"),
+        (("UNPRICED",), "Missing the price"),
+        (("URL", "--listen", "0.0.0.0:8080"), "needs a backup"),
         (("URL", "--time-zone", "Mars"), "time_zone"),
         (("URL", "--unit", "U S"), "unit|symbol"),
         (("URL", "--model", "m" * 300), "model|name"),
@@ -124,8 +126,9 @@ def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
     ],
 )
 def test_bad_options_create_nothing(tmp_path, model, words, message):  # noqa: F811
-    urls = {"URL": model.url, "closed": f"http://{free_addresses(1)[0]}/v1"}
-    code, said = invoke(tmp_path, "shop", *(urls.get(each, each) for each in words))
+    urls = {"URL": model.url, "UNPRICED": model.url, "closed": f"http://{free_addresses(1)[0]}/v1"}
+    price = ("--price", "input=1,output=1") if "URL" in words else ()
+    code, said = invoke(tmp_path, "shop", *(urls.get(each, each) for each in words), *price)
     assert (code > 0, bool(re.search(message, said))) == (True, True), said
     assert not [*tmp_path.iterdir()]
 

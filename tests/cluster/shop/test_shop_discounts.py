@@ -10,7 +10,7 @@ from tests.apps.console.conftest import eventually, skip_notice
 from tests.apps.gateway.conftest import HELLO
 from tests.apps.gateway.fake_model import PROMPT_TOKENS
 from tests.apps.gateway.monitoring.cures import cured, words_of
-from tests.cluster.shop_guide import invoke, model_server, running_shop
+from tests.cluster.shop_guide import PRICE, invoke, model_server, running_shop
 from tests.earlier_clock import earlier_clock
 
 from tallystick.texts.text_files import write_text
@@ -33,7 +33,7 @@ def test_the_named_grant_replaces_a_discount(tmp_path):
     with (
         earlier_clock() as behind_ns,
         model_server() as server,
-        running_shop(tmp_path, server.url, "--listen", address) as (_, link),
+        running_shop(tmp_path, server.url, *PRICE, "--listen", address) as (_, link),
         httpx.Client(base_url=f"http://{address}/v1", trust_env=False, timeout=60) as ann,
     ):
         said = run("gateway", "add-customer", "ann", "--managed")

@@ -5,6 +5,7 @@ import io
 import pytest
 from tests.apps.gateway.fake_vendor import running_vendor
 
+from tallystick import InvalidArgument
 from tallystick_cluster.shop import models
 from tallystick_gateway import Route
 
@@ -20,14 +21,30 @@ def choose(vendor, price=""):
     return {name: (x.max_output, x.prices, x.prices_confirmed) for name, x in routes.items()}
 
 
-def test_without_a_terminal_the_default_prices_await_confirmation(vendor, capsys):
-    assert choose(vendor) == {
-        "large": (9, {"input": "0.15", "output": "0.60"}, False),
-        "vectors": (0, {"input": "0.15"}, False),
-    }
-    warnings = capsys.readouterr().err
-    assert "whisper-1 is not sold" in warnings
-    assert "large has default prices" in warnings
+def test_without_a_terminal_no_price_is_invented(vendor, capsys):
+    with pytest.raises(InvalidArgument) as caught:
+        choose(vendor)
+    assert "--price" in caught.value.advice
+    assert "whisper-1 is not sold" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("has_list", [False, True])
+@pytest.mark.parametrize(
+    ("option", "expected"),
+    [
+        (None, [(16_384, "auto"), (32_768, "auto"), (0, None)]),
+        (50, [(50, None), (50, None), (0, None)]),
+    ],
+)
+def test_each_model_has_its_own_output_limit(tmp_path, has_list, option, expected):
+    kinds = {"gpt-4o": "completion", "own": "completion", "vectors": "embedding"}
+    (path := tmp_path / "prices.csv").write_text(
+        "model,input,output\ngpt-4o,3,15\nown,3,15\nvectors,3,\n"
+    )
+    prices = ("", path) if has_list else ("input=3,output=15", None)
+    with running_vendor(key="", models=kinds) as vendor:
+        routes = models.choose_routes(models.server_of(vendor.url, "", option), "", *prices, "USD")
+    assert [(routes[x].max_output, routes[x].default_output) for x in kinds] == expected
 
 
 @pytest.mark.usefixtures("capsys")
