@@ -35,6 +35,7 @@ from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_node.config import NodeConfig
 
 DOCS = Path(__file__).parents[2] / "docs"
+PRICE = ("--price", "input=0.15,output=0.60")
 _PROCESSES: dict[Path, subprocess.Popen] = {}  # the running shops, by working directory
 
 
