@@ -80,6 +80,6 @@ class Authenticator:
         if await self._idle.is_paused(key.member_id):
             raise refusals.forbidden(
                 "login_required",
-                "This member is paused, because its last login is too old. Log in to the team in "
-                "the console with single sign-on.",
+                "This member is paused, because its last login is too old. To resume its API keys, "
+                f"log in to the team with single sign-on at {self._idle.login_url}",
             )

@@ -93,6 +93,7 @@ class Reserver:
             request.add_cap(request.route.default_cap, estimate)
         hold = await self._hold(plan, bound)
         request.id, plan.attempts = hold.id.hex(), plan.attempts + 1
+        request.customer = plan.caller.customer
         if request.prompt.files and plan.upstream.provider.payee.is_own:
             request.max_file_tokens = request.route.context_length or limits.MAX_FILE_TOKENS
         estimator = Estimator(request, tokenizer, self._upstreams)

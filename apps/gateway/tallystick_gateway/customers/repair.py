@@ -8,6 +8,7 @@ customer's account (`reopening.py`). Lost closures and lost providers are handle
 import logging
 from asyncio import to_thread
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -15,6 +16,7 @@ from typing import Final
 from tallystick import (
     AccessDenied,
     AccountFlags,
+    Overloaded,
     RecordRefused,
     UnknownKey,
 )
@@ -75,8 +77,6 @@ class Repairs:
                     checked = Checked(max(checked.epoch, restores.epoch), restored_at)
                     await to_thread(restore_checks.save, database, checked)
             self.on_restore()
-        elif self._checked is None:  # a lost customer may have waited for `register_key`
-            await self._finish(await to_thread(customers.unfinished, database), restores)
         self._checked = checked
 
     async def finish_pending(self) -> None:
@@ -88,19 +88,20 @@ class Repairs:
             return
         restored_at = await to_thread(restore_checks.restored_at, database)
         restores = await read_restores(self._teams.client, (), restored_at)
-        await self._finish(teams, restores)
+        for each in teams:
+            with suppress(Overloaded):  # one customer's quota must not hold up the others
+                await self._finish(each, restores)
         for account in accounts - {each.account for each in teams}:
             if team := await to_thread(customers.find, database, account):
-                await self._check(team, restores, is_whole=False)
+                with suppress(Overloaded):
+                    await self._check(team, restores, is_whole=False)
 
-    async def _finish(self, teams: list[Customer], restores: Restores) -> None:
-        """Checks whole customers, which may have been out of reach since a restore."""
-        reached = [each for team in teams if (each := await self._check(team, restores))]
-        if reached:
+    async def _finish(self, team: Customer, restores: Restores) -> None:
+        """Checks a whole customer, which may have been out of reach since a restore."""
+        if reached := await self._check(team, restores):
             await self._retry_payments()
-        for team in reached:
-            await self._close_again(team, restores)
-            await self._mark(team, is_unchecked=False)
+            await self._close_again(reached, restores)
+            await self._mark(reached, is_unchecked=False)
 
     async def _mark(self, team: Customer, *, is_unchecked: bool) -> None:
         if team.wanted.is_unchecked != is_unchecked:

@@ -18,6 +18,7 @@ from tallystick import (
     AsyncClient,
     InvalidArgument,
     MandateId,
+    Overloaded,
     PrincipalId,
     Receipt,
     Scope,
@@ -334,7 +335,8 @@ class Teams:
         """
         key = await to_thread(removal.revoke, self.keys, name, by)
         if not (by and key.identity):  # a login does not wait for the ledger
-            await self._finish(await self.customer(key.account), key.member_id)
+            with suppress(Overloaded):  # a gateway finishes it once the ledger accepts writes
+                await self._finish(await self.customer(key.account), key.member_id)
         return key
 
     async def remove(self, team: Customer, member: str, by: Actor | None = None) -> None:

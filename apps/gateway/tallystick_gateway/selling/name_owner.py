@@ -19,6 +19,7 @@ from tallystick import (
     AlreadyExists,
     AsyncClient,
     NameId,
+    Overloaded,
     PrincipalId,
     RecordRefused,
     Signer,
@@ -59,7 +60,7 @@ class NameOwner:
                 with suppress(AlreadyExists):
                     return await self._register(names, self._key_file)
             return await self._register(names, self._key_file)
-        except (AccessDenied, RecordRefused, UnknownKey) as error:
+        except (AccessDenied, Overloaded, RecordRefused, UnknownKey) as error:
             raise ConfigurationError(f"The gateway cannot register it: {error.code}.") from error
 
     async def _register(

@@ -53,6 +53,7 @@ class Oidc(Section):
         trusted_domains: The only domains whose addresses are trusted, verified or not. If empty,
             the ID token or UserInfo must say `email_verified` or `xms_edov`.
         pause_after_days: The days without a login after which a person's keys pause; 0 for never.
+            If unset: 7, counted at the earliest from the gateway's first start with that default.
         sellers: The groups that log in as the seller.
         operators: The groups that log in as the operator.
         teams: Who belongs to each team, by the customer's name, display name or account id.
@@ -66,7 +67,7 @@ class Oidc(Section):
     groups_claim: str = "groups"
     address_claim: str = Field(default="email", min_length=1)
     trusted_domains: tuple[Annotated[str, AfterValidator(_domain)], ...] = ()
-    pause_after_days: int = Field(default=0, ge=0, le=3_650, strict=True)
+    pause_after_days: int | None = Field(default=None, ge=0, le=3_650, strict=True)
     sellers: tuple[str, ...] = ()
     operators: tuple[str, ...] = ()
     teams: dict[str, OidcTeam] = Field(default_factory=dict)

@@ -266,12 +266,12 @@ class Database(DatabaseEngine):
                 found.append((row, content))
         return found
 
-    def bind(self, account: str) -> None:
+    def bind(self, account: str) -> Cipher:
         """Checks that the database belongs to the gateway with this account, and that this process
-        has its secret. An unused database becomes that gateway's.
+        has its secret. An unused database becomes that gateway's. Returns the secret's cipher.
         """
         with self.change() as change:
-            self.cipher(change)
+            cipher = self.cipher(change)
             known = change.connection.execute(select(STATE.c.account)).scalar_one()
             if self.is_remote and known not in {None, account}:
                 raise ConfigurationError(
@@ -280,6 +280,7 @@ class Database(DatabaseEngine):
                     "empty directory.",
                 )
             change.connection.execute(STATE.update().values(account=account))
+        return cipher
 
     def bound_account(self) -> str | None:
         """Returns the account of the gateway that the database belongs to, if one has started."""

@@ -38,12 +38,14 @@ class Cipher:
     Attributes:
         check: Identifies the secret without revealing it.
         unbound_check: The same in a database from before rows were bound.
+        salt_key: The key of the customers' salts for a model server's prompt cache.
     """
 
     def __init__(self, secret: str) -> None:
         key = secret.encode("utf-8", "surrogateescape")
         self.check = hmac.digest(key, b"tallystick/gateway/check/bound", "sha256")
         self.unbound_check = hmac.digest(key, b"tallystick/gateway/check", "sha256")
+        self.salt_key = hmac.digest(key, b"tallystick/gateway/cache-salt", "sha256")
         self._mac_key = hmac.digest(key, b"tallystick/gateway/binding", "sha256")
         self._box = Aead(hmac.digest(key, b"tallystick/gateway/encryption", "sha256"))
 

@@ -122,6 +122,7 @@ WITHDRAWALS: Final = _define_bound_table(
     Column("shortfall", Text, nullable=False, server_default="0"),
 )
 # The latest restore of the ledger after which a subject, such as the debits, has been checked.
+# The row of `people.begin_default_pause` has a time instead.
 RESTORE_CHECKS: Final = _define_bound_table(
     "restore_checks",
     Column("subject", Text, primary_key=True),

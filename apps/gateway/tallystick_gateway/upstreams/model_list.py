@@ -41,12 +41,14 @@ class ServerStatus:
     `status` is the HTTP status of the request for its `models`; 0 without a response.
     `context_lengths` is by the server's name for each model, where it reports them.
     `entries` has all that the list says about each model. A health probe leaves it empty.
+    `owners` has the models' `owned_by`, where programs such as vLLM put their own name.
     """
 
     status: int = 0
     models: frozenset[str] = frozenset()
     context_lengths: Mapping[str, int] = field(default_factory=dict)
     entries: Mapping[str, Json] = field(default_factory=dict)
+    owners: frozenset[str] = frozenset()
 
     @property
     def is_up(self) -> bool:
@@ -65,6 +67,7 @@ class ModelListReader:
         self._bytes_left = limits.MAX_MODEL_LIST_BYTES
         self._lengths: dict[str, int] = {}  # 0 if unknown
         self._entries: dict[str, Json] = {}
+        self._owners: set[str] = set()
         self._is_openrouter = False
 
     @property
@@ -72,7 +75,8 @@ class ModelListReader:
         lengths = {name: length for name, length in self._lengths.items() if length}
         if lengths and len(self._lengths) == 1:
             lengths[""] = max(lengths.values())  # such a server often accepts any name
-        return ServerStatus(self._http_status, frozenset(self._lengths), lengths, self._entries)
+        models, owners = frozenset(self._lengths), frozenset(self._owners)
+        return ServerStatus(self._http_status, models, lengths, self._entries, owners)
 
     async def read(self) -> None:
         """Sends Anthropic's headers only where needed, because they change other servers' lists."""
@@ -110,6 +114,8 @@ class ModelListReader:
         for entry in objects_in(page.get("data"))[: limits.MAX_LISTED_MODELS - len(self._lengths)]:
             name = str(entry.get("id"))[:_MODEL_CHARACTERS]
             self._lengths[name] = context_length(entry)
+            if type(owner := entry.get("owned_by")) is str:
+                self._owners.add(owner[:_MODEL_CHARACTERS])
             self._is_openrouter |= "top_provider" in entry
             if not self._is_probe:
                 self._entries[name] = details.get(name, {}) | entry

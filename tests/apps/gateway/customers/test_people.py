@@ -1,21 +1,21 @@
 """Bindings of people to members over time: pauses, new issuers and the upgrade."""
 
 import json
-from contextlib import closing
-from types import SimpleNamespace
+from contextlib import AsyncExitStack, closing
 
 import pytest
 
 from tallystick_gateway.calls.authenticate import Authenticator
-from tallystick_gateway.customers.idle_people import IdlePeople
+from tallystick_gateway.customers.idle_people import IdlePeople, paused_members
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.matching import Person
 from tallystick_gateway.customers.people import Membership, _open_team, member_login, unlink
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.problems.errors import ApiError, Rejected
+from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.settings import Console
 from tallystick_gateway.settings.oidc import Oidc
-from tallystick_gateway.store import migrations
+from tallystick_gateway.store import migrations, people
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.encryption import Cipher
@@ -24,6 +24,11 @@ from tallystick_gateway.store.migrations.migration import Migration
 ANN = "ann@x.org"
 DAY_NS = 86_400 * 10**9
 OIDC = Oidc(issuer="https://login.test", client_id="shop", pause_after_days=30)
+
+
+def with_oidc(seller, oidc):
+    console = Console(url="https://shop.test", oidc=oidc)
+    return seller.settings.model_copy(update={"console": console})
 
 
 async def log_in(seller, team, subject="1", **settings):
@@ -47,7 +52,7 @@ async def test_a_persons_keys_require_a_recent_login_to_authenticate(seller):
     now_ns = keys.database.now_ns()
     keys.database.now_ns = lambda: now_ns
     with closing(AsyncDatabase(keys.database, is_shared=False)) as database:
-        idle = IdlePeople(database, SimpleNamespace(console=Console(oidc=OIDC)))
+        idle = IdlePeople(database, with_oidc(seller, OIDC))
         calls = Authenticator(KeyCache(keys, database), idle, lambda: now_ns, accepts_x402=False)
         assert await calls.find(ann.hash)
         for _ in range(2):
@@ -56,10 +61,53 @@ async def test_a_persons_keys_require_a_recent_login_to_authenticate(seller):
             assert all([await calls.find(each) for each in hashes])
             now_ns += 10**9
             for attempt in (*map(calls.find, hashes), calls.act_for(bot, "oidc:1")):
-                with pytest.raises(ApiError, match="last login is too old"):
+                with pytest.raises(ApiError) as caught:
                     await attempt
+                assert caught.value.code == "login_required"
+                assert "https://shop.test/console" in caught.value.message
             assert await calls.find(bot.hash)
         assert not await IdlePeople(database, seller.settings).is_paused(ann.member_id)
+
+
+@pytest.mark.asyncio
+async def test_by_default_keys_pause_a_week_after_the_later_of_login_and_upgrade(seller):
+    (team, _), database = await seller.team(), seller.service.database
+    default = with_oidc(seller, Oidc(issuer=OIDC.issuer, client_id="shop"))
+    now_ns = database.now_ns()
+    database.now_ns = lambda: now_ns
+    member = (await log_in(seller, team)).member_id
+
+    async def is_paused(settings=default):
+        with closing(AsyncDatabase(database, is_shared=False)) as shared:
+            found = await IdlePeople(shared, settings).is_paused(member)
+        assert paused_members(database, settings, member_id=member) == (
+            {member} if found else set()
+        )
+        return found
+
+    now_ns += 100 * DAY_NS
+    people.begin_default_pause(database)
+    for days, expected in ((7, True), (0, False)):
+        chosen = OIDC.model_copy(update={"pause_after_days": days})
+        assert await is_paused(with_oidc(seller, chosen)) == expected
+    for _ in ("since the upgrade", "since a login"):
+        now_ns += 7 * DAY_NS - 10**9
+        people.begin_default_pause(database)  # as at a restart
+        assert not await is_paused()
+        now_ns += 10**9
+        assert await is_paused()
+        await log_in(seller, team)
+
+
+@pytest.mark.asyncio
+async def test_a_start_begins_the_default_pause(seller):
+    database = seller.service.database
+    settings = with_oidc(seller, Oidc(issuer=OIDC.issuer, client_id="shop"))
+    async with AsyncExitStack() as stack:
+        await open_components(stack, settings)
+    later_ns = database.now_ns() + DAY_NS
+    database.now_ns = lambda: later_ns
+    assert people.default_pause_since(database) <= database.now_s() - 86_400
 
 
 @pytest.mark.thorough

@@ -291,7 +291,11 @@ async def test_a_server_that_scales_to_zero_gets_only_customers_calls(place, ser
         await place.chat(gateway)
         async with cured(place.directory, ProblemKind.SERVER_FAILS, server.url):
             server.failure = None
-    assert (len(place.model.asked), place.model.tests, place.model.probes) == (1, [], [])
+    assert (len(place.model.asked), place.model.tests, place.model.probes) == (
+        1,
+        [],
+        ["/v1/models"],
+    )
 
 
 @pytest.mark.parametrize("is_stream", [False, True])
