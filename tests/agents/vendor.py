@@ -59,6 +59,8 @@ class ScriptedVendor:
         """Answers as DashScope does, whose implicit cache has the start of the previous prompt."""
         cached = min(self.calls[-1].input_tokens, input_tokens) // 256 * 256 if self.calls else 0
         self.calls.append(call := Call(body, {}, input_tokens, _TEXT_TOKENS, cached))
+        if not body.get("stream"):  # a program's own side call, which is not in the script
+            return web.json_response(_completion(call, len(self.calls)))
         chunks = map(json.dumps, _chunks(call, len(self.calls), self._next_step(body)))
         text = "".join(f"data: {each}\n\n" for each in (*chunks, "[DONE]"))
         return web.Response(text=text, content_type="text/event-stream")
@@ -139,7 +141,17 @@ def _chunks(call, number, step):
     for part, end in (({"role": "assistant", "content": ""}, None), (delta, None), ({}, reason)):
         yield head | {"choices": [{"index": 0, "delta": part, "finish_reason": end}]}
     if call.body.get("stream_options", {}).get("include_usage"):
-        usage = {"prompt_tokens": call.input_tokens, "completion_tokens": call.output_tokens}
-        usage["total_tokens"] = sum(usage.values())
-        usage["prompt_tokens_details"] = {"cached_tokens": call.cached_tokens}
-        yield head | {"choices": [], "usage": usage}
+        yield head | {"choices": [], "usage": _chat_usage(call)}
+
+
+def _completion(call, number):
+    head = {"id": f"chatcmpl-{number}", "object": "chat.completion", "model": call.body["model"]}
+    message = {"role": "assistant", "content": ANSWER}
+    choice = {"index": 0, "message": message, "finish_reason": "stop"}
+    return head | {"choices": [choice], "usage": _chat_usage(call)}
+
+
+def _chat_usage(call):
+    usage = {"prompt_tokens": call.input_tokens, "completion_tokens": call.output_tokens}
+    usage["total_tokens"] = sum(usage.values())
+    return usage | {"prompt_tokens_details": {"cached_tokens": call.cached_tokens}}

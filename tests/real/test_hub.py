@@ -79,13 +79,13 @@ def test_fallback_provider_is_paid_for_its_reported_usage(llama, tmp_path):
 
 
 @contextmanager
-def recounting_hub(home, labs, recount, **settings):
+def recounting_hub(home, labs, **settings):
     """Yields a hub's `RealGateway`. `labs` has each provider's URL and prices."""
     folder = home.with_name("tokenizer")
     folder.mkdir()
     shutil.copy(hf_hub_download("HuggingFaceTB/SmolLM2-135M-Instruct", "tokenizer.json"), folder)
     shutil.copy(Path(__file__).with_name("tools.jinja"), folder / "chat_template.jinja")
-    routes = {"smol": Route(max_output=MAX_OUTPUT, tokenizer=str(folder), recount=recount)}
+    routes = {"smol": Route(max_output=MAX_OUTPUT, tokenizer=str(folder))}
     with processes.ledger(home, 1), Client.from_profile(home) as client:
         hub = Signer(processes.SHOP, processes.whose(home, "shop"))
         buyer = Signer(processes.ACME, processes.whose(home, "acme"))
@@ -119,7 +119,7 @@ def reconcile_strictly(home, provider, log):
     key_file = home / "provider.key"
     principal = member.file.signer(member.file.meter_key).principal
     write_key_file(key_file, KeyFile(key_of(provider), principal))
-    command = [processes.TALLYSTICK, "reconcile", member.file.account, "--log", log, "--strict"]
+    command = [processes.TALLYSTICK, "reconcile", member.file.account, "--log", log]
     return subprocess.run(
         [*command, "-k", key_file], cwd=home, capture_output=True, text=True, check=False
     )
@@ -170,7 +170,7 @@ def test_an_honest_server_is_never_underpaid_or_flagged(llama, tmp_path, count, 
     home, log, rng, failures = tmp_path / "ledger", tmp_path / "log.jsonl", random.Random(seed), 0
     with (
         log_proxy(llama.url, log) as url,
-        recounting_hub(home, {"lab": (url, PRICES)}, "charge") as shop,
+        recounting_hub(home, {"lab": (url, PRICES)}) as shop,
     ):
         for kind, api, body in varied_calls.requests(rng, count):
             if kind is varied_calls.stopped_stream:
@@ -212,7 +212,7 @@ def test_a_proxy_that_inflates_by_half_is_flagged_and_loses_new_conversations(ll
                 "rival": (llama.url, {"input": "1.1", "output": "4.4"}),
             }
             (metrics,) = free_addresses(1)
-            with recounting_hub(home, labs, "report", metrics=metrics) as shop:
+            with recounting_hub(home, labs, metrics=metrics) as shop:
                 served = [
                     calls.post(
                         shop.url,

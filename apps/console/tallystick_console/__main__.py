@@ -64,7 +64,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         redeem_signed=partial(signed_links.redeem_link, ledger, keys.database),
     )
     follower = console.follower
-    for job in (follower.run, follower.run_backlog, console.balances.run):
+    for job in (follower.run, follower.run_backlog, console.balances.run, console.own_accounts.run):
         threading.Thread(target=background.supervise_blocking, args=[job], daemon=True).start()
     threading.Thread(target=compile_templates, daemon=True).start()
     notify_ready()

@@ -2,19 +2,17 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tallystick import (
-    AccessDenied,
     AccountId,
     AsyncClient,
     CardId,
     Client,
-    InvalidArgument,
     NameId,
     Signer,
     TallystickError,
@@ -25,6 +23,7 @@ from tallystick.statements.commission import FEE_MODEL, fee_rate
 from tallystick.statements.internal import Retention, SlimProjection
 from tallystick_console import limits
 from tallystick_console.reports.balances import Balances
+from tallystick_console.reports.own_accounts import OwnAccounts
 from tallystick_console.reports.period_balances import BalanceReader, Counterparties
 from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_console.web.site import PageRequest, Viewer
@@ -86,6 +85,7 @@ class ConsoleContext:
         self.follower = ProjectionSync(
             ledger, settings.directory, self._signers, self._save_lost_calls, kept
         )
+        self.own_accounts = OwnAccounts(ledger, self.follower)
         self.balances = Balances(self.lookup, async_ledger, self.follower)
         self.customers = Customers(async_ledger, keys, settings)
         self.facts = FactLookup(async_ledger.now_ns)
@@ -93,7 +93,6 @@ class ConsoleContext:
         self._loop = asyncio.get_running_loop()
         self._providers: tuple[object, dict[AccountId, ProviderInfo]] = (-1, {})
         self._names: dict[bytes, str] = {b"": ""}
-        self._is_own: dict[tuple[bytes, bytes], bool] = {}
         self._rates: dict[CardId, int] = {}
 
     @cached_property
@@ -177,29 +176,6 @@ class ConsoleContext:
             with suppress(TallystickError):  # the page shows ids instead
                 known |= {x.id: x.text for x in self.ledger.names.get(missing).values()}
         return lambda each: known.get(each or b"", short_id(each or b""))
-
-    def own_accounts(
-        self, among: Mapping[bytes, Collection[bytes]]
-    ) -> dict[bytes | None, set[bytes]]:
-        """Returns those of each provider's listed accounts that belong to the provider's owner.
-
-        The ledger shows a key only its owner's accounts, so a revoked key finds no further ones.
-        Each answer is cached in `_is_own`, so an account that was found earlier is still returned.
-        """
-        if len(self._is_own) > limits.MAX_CACHED_NAMES:
-            self._is_own = {}  # not cleared in place, because another thread may be using it
-        is_own, owned = self._is_own, dict[bytes | None, set[bytes]]()
-        for provider, accounts in among.items():
-            signer = self.providers()[AccountId(provider)].payee.signer
-            missing = [AccountId(each) for each in accounts if (provider, each) not in is_own]
-            # The read fails if the provider's key was revoked, or lost in a restore of the ledger.
-            # The missing accounts are then left out, and are read again by the next call.
-            with suppress(AccessDenied, InvalidArgument):
-                rows = self.ledger.accounts.get_many(missing, signer=signer) if missing else []
-                for account, row in zip(missing, rows, strict=True):
-                    is_own[provider, account] = row is not None and row.owner == signer.principal
-            owned[provider] = {each for each in accounts if is_own.get((provider, each))}
-        return owned
 
     def customer_names(self, viewer: Viewer, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Returns the names of accounts. Only the seller learns more than their ids."""

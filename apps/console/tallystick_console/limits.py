@@ -29,6 +29,7 @@ OIDC_REPLAY_S: Final = 86_400  # how long a finished flow is remembered
 FOLLOW_EVERY_S: Final = 5.0  # a page also starts a round
 FRESH_WAIT_S: Final = 0.15  # how long a page waits for that round
 STALE_AFTER_S: Final = 30.0
+OWNERS_EVERY_S: Final = 60.0  # how often the owners of new grants are looked up
 MAX_CACHED_NAMES: Final = 100_000
 MAX_SEARCHED_RECORDS: Final = 2_000  # by one search of history for a page
 BACKLOG_DEADLINE_S: Final = 30  # for a page of history that no visitor waits for

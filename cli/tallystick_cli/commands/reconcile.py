@@ -66,14 +66,11 @@ def reconcile(
         int | None,
         typer.Option(min=1, help="Number of node signatures required per receipt. Default: all."),
     ] = None,
-    strict: Annotated[
-        bool, typer.Option("--strict", help="Also exit with code 1 if a call was not checked.")
-    ] = False,
 ) -> None:
     """List calls that a provider served but that a hub did not pay, or paid differently.
 
-    Also checks the hub's commission. Exits with code 1 if a call is unpaid, underpaid or
-    unpriced, if too much commission was collected, or if the evidence fails verification.
+    Also checks the hub's commission. Exits with code 1 if a call is unpaid, underpaid, unpriced
+    or not checked, if too much commission was collected, or if the evidence fails verification.
     """
     _check_files(log, save_evidence, evidence, genesis)
     if not (account or evidence):
@@ -98,9 +95,8 @@ def reconcile(
     calls = reconcile_calls(found, requests, times)
     commission, gaps = compute_commission(found, period.to_ns), _gaps(calls, len(requests))
     report = _build_report(found, calls, commission, gaps, is_offline=bool(evidence))
-    is_ok = report.data["ok"] = report.data["ok"] and not (strict and gaps)
     options.print(report)
-    if not is_ok:
+    if not report.data["ok"]:
         raise typer.Exit(1)
 
 
@@ -162,8 +158,9 @@ def _build_report(
     }
     unpriced = sum(call.shortfall is None for call in faults)
     probes = sum(request.is_probe for call in calls for request in call.requests)
+    has_faults = bool(faults or commission.overcollections)
     data = {
-        "ok": not faults and not commission.overcollections,
+        "ok": not (has_faults or gaps),
         "not_checked": gaps,
         "account": context.account.hex(),
         "read_at_ns": context.read_at_ns,
@@ -192,7 +189,7 @@ def _build_report(
         facts.append(("probes", f"{probes}, not paid"))
     facts += [*_commission_facts(commission, context), *(("not checked", gap) for gap in gaps)]
     parts = [f"{counts[each]} {each.replace('_', ' ')}" for each in Status if counts[each]]
-    verdict = "NOT RECONCILED" if not data["ok"] else "Not checked" if gaps else "Reconciled"
+    verdict = "NOT RECONCILED" if has_faults else "Not checked" if gaps else "Reconciled"
     summary = f"{verdict}: {', '.join(parts) or 'no calls'}."
     return Report(
         data, summary, facts, Table(_COLUMNS, [_call_row(call, context) for call in listed])

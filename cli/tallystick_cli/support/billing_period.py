@@ -48,6 +48,7 @@ class BillingPeriod:
 
 def parse_billing_period(month: str, start: str, end: str, zone: str, now_ns: int) -> BillingPeriod:
     """Parses the options of `bill`. Without a month or a bound, the period is the current month.
+    An empty zone is UTC.
 
     Raises:
         InvalidArgument: A value is invalid, or a month is combined with a bound.
@@ -57,19 +58,15 @@ def parse_billing_period(month: str, start: str, end: str, zone: str, now_ns: in
             f"--month cannot be combined with {'--from' if start else '--to'}.",
             advice="Pass either a month or the bounds of a period.",
         )
+    name = zone or "UTC"
     if start or end:
-        period = parse_period(start, end, zone)
+        period = parse_period(start, end, name)
     else:
-        month = _parse_month(month or in_zone(now_ns, parse_zone(zone)).strftime("%Y-%m"))
-        period = parse_period(*_month_range(month), zone)
-    given = {
-        "--month": month,
-        "--from": start,
-        "--to": end,
-        "--zone": "" if zone == "UTC" else zone,
-    }
+        month = _parse_month(month or in_zone(now_ns, parse_zone(name)).strftime("%Y-%m"))
+        period = parse_period(*_month_range(month), name)
+    given = {"--month": month, "--from": start, "--to": end, "--zone": zone}
     options = " ".join(f"{name} {shlex.quote(value)}" for name, value in given.items() if value)
-    return BillingPeriod(period, month, zone, options)
+    return BillingPeriod(period, month, name, options)
 
 
 def _parse_month(month: str) -> str:

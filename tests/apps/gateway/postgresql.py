@@ -123,7 +123,8 @@ class PostgreSQL:
         return (self._directory / "log").read_text()
 
     def _url(self, database: str) -> str:
-        return f"postgresql://{USER}:{PASSWORD}@{self._address}/{database}"
+        query = "" if self._address.startswith("127.") else "?sslmode=disable"  # it has no TLS
+        return f"postgresql://{USER}:{PASSWORD}@{self._address}/{database}{query}"
 
     def _spawn(self, program: str, *arguments: str) -> subprocess.Popen[bytes]:
         with (self._directory / "log").open("ab") as log:

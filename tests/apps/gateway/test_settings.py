@@ -22,7 +22,6 @@ ROUTE = {
     "max_input": 6,
     "default_output": 5,
     "listed_as": "",
-    "recount": "charge",
     "hidden_reasoning": True,
     "max_price": {"input": "2", "output": "0.5"},
     "provider": "lab",
@@ -96,6 +95,8 @@ def test_a_profile_keeps_a_path_with_special_characters(tmp_path):
 
 def test_deleted_settings_of_a_route_still_open():
     route = {"upstream": "http://127.0.0.1:1/v1", "max_output": 9}
-    deleted = {"wait_for_usage": True, "probe_usage": False}
+    deleted = {"wait_for_usage": True, "probe_usage": False, "recount": "report"}
     stored = Route.model_validate(route | deleted | {"upstreams": [route | deleted]})
     assert stored == Route.model_validate(route | {"upstreams": [route]})
+    for_joined = Route.model_validate({"max_output": 9, "recount": "charge"})
+    assert for_joined == Route(max_output=9, order="price")

@@ -232,3 +232,17 @@ def test_a_bill_says_which_transfers_it_leaves_out(run: Run) -> None:
     for customer in ((), ("till",)):
         assert "Not included: 7.00 USD" in run("bill", *customer, "-k", "bob").out
     assert "Not included" not in run("bill", "-k", "alice").out
+
+
+def test_a_shop_in_another_zone_must_name_the_zone_of_a_period_that_it_shifts(run: Run) -> None:
+    (path := Path("gateway/gateway.toml")).parent.mkdir()
+    path.write_text("[console]\n")
+    assert run("bill", "-k", "bob", "--json").json["time_zone"] == "UTC"
+    path.write_text('[console]\ntime_zone = "Asia/Shanghai"\n')
+    for period in ((), ("--month", "2026-12"), ("--from", "2026-12-01"), ("--by-key",)):
+        refused = run("bill", *period, "-k", "bob", "--json")
+        assert refused.json["error"]["code"] == "INVALID_ARGUMENT"
+    assert "--zone Asia/Shanghai" in run("bill", "-k", "bob").err
+    for zone in ("Asia/Shanghai", "UTC"):
+        assert run("bill", "--zone", zone, "-k", "bob", "--json").json["time_zone"] == zone
+    assert run("bill", "--from", "2026-12-01T00:00Z", "-k", "bob").exit_code == 0

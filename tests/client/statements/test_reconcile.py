@@ -144,10 +144,10 @@ def test_a_hold_of_an_earlier_period_pays_for_no_further_call(hub, run):
     hub.serve(hold, time=time.time_ns() + 600 * 10**9)  # the first call is in the previous log
     ran = run(*RECONCILE, *since, "--json")
     assert (found(ran), ran.json["earned"]) == ({hold.hex(): ("unpaid", "140000")}, "0")
-    assert verdict(run, "--strict") == (1, "Not checked: 1 not checked.")
+    assert verdict(run) == (1, "Not checked: 1 not checked.")
     hub.log.write_text("")
     hub.serve(hold)  # without a time, so it belongs to the period of its hold
-    assert verdict(run, *since, "--strict") == (0, "Reconciled: no calls.")
+    assert verdict(run, *since) == (0, "Reconciled: no calls.")
     hub.serve(hold, time=time.time_ns())
     assert verdict(run, *since) == (1, "NOT RECONCILED: 1 underpaid.")
 
@@ -158,7 +158,7 @@ def test_an_open_hold_covers_only_its_amount_and_only_for_an_hour(hub, run):
     assert verdict(run) == (1, "NOT RECONCILED: 1 underpaid.")
     hub.log.write_text("")
     hub.serve(hub.reserve(140_000))
-    assert verdict(run, "--strict") == (0, "Reconciled: 1 pending.")
+    assert verdict(run) == (0, "Reconciled: 1 pending.")
     hub.serve(hub.reserve(), time=time.time_ns() - 3_700 * 10**9)
     assert verdict(run) == (1, "NOT RECONCILED: 1 unpaid, 1 pending.")
 
@@ -195,7 +195,7 @@ def test_stopped_streams_pass_if_they_are_paid_their_lower_bound(hub, run):
     hub.serve(hub.reserve(), **STOPPED)
     hub.serve(undelivered := hub.reserve(), **STOPPED)
     hub.provider.holds.release(undelivered)
-    assert verdict(run, "--strict") == (0, "Reconciled: 1 pending, 6 stopped.")
+    assert verdict(run) == (0, "Reconciled: 1 pending, 6 stopped.")
 
 
 def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
@@ -220,7 +220,7 @@ def test_few_completed_streams_may_be_paid_less_than_their_uncached_prompt(hub, 
     assert verdict(run) == (1, "NOT RECONCILED: 1 underpaid.")
     for _ in range(3):
         estimate(hub, completed)
-    assert verdict(run, "--strict") == (0, "Reconciled: 4 stopped.")
+    assert verdict(run) == (0, "Reconciled: 4 stopped.")
     estimate(hub, raced)
     estimate(hub, completed | {"min_output_tokens": 40})
     assert verdict(run) == (1, "NOT RECONCILED: 3 underpaid, 3 stopped.")
@@ -265,7 +265,7 @@ def test_only_a_bounded_number_of_short_test_calls_is_free(hub, run):
 
 
 @pytest.mark.extended
-def test_what_the_log_cannot_show_is_not_checked_and_fails_only_if_strict(hub, run):
+def test_what_the_log_cannot_show_is_not_checked_and_fails(hub, run):
     hold = hub.reserve()
     hub.capture(hold, input=20, cache_read=80, output=10)
     for log, gap in {
@@ -277,8 +277,8 @@ def test_what_the_log_cannot_show_is_not_checked_and_fails_only_if_strict(hub, r
     }.items():
         hub.log.write_text(log)
         ran = run(*RECONCILE)
-        assert (ran.exit_code, gap in ran.out, "Reconciled" in ran.out) == (0, True, False), ran
-        ran = run(*RECONCILE, "--strict", "--json")
+        assert (ran.exit_code, gap in ran.out, "Reconciled" in ran.out) == (1, True, False), ran
+        ran = run(*RECONCILE, "--json")
         assert (ran.exit_code, ran.json["ok"]) == (1, False)
 
 

@@ -160,7 +160,7 @@ class Sales:
         payers = console.follower.read(lambda projection: read_payers(projection, self.selection))
         # A provider's own grants are discounts. If the ledger is unreachable, their owner is not
         # known, and they count as a sponsor's.
-        own = visit.attempt(lambda: console.own_accounts(payers.third_parties))
+        own = visit.attempt(lambda: console.own_accounts.find(payers.third_parties))
         self._payers = replace(payers, own_accounts=own or {})
 
     def by_day_and_model(self) -> ChargeSummary:

@@ -70,9 +70,8 @@ class Recount:
             )
         except TallystickError:  # a rate card with a gap; the charge reports it
             return used
-        is_lowered = excess > 0 and self.request.route.recount == "charge"
-        self.ratio.add(self.customer, cost, fair, is_excess_paid=not is_lowered)
-        return RecordedUsage(fair, CaptureSource.GATEWAY_COUNTED) if is_lowered else used
+        self.ratio.add(self.customer, cost, fair)
+        return RecordedUsage(fair, CaptureSource.GATEWAY_COUNTED) if excess else used
 
     def _judge(
         self, counts: Counts, tracker: BoundedTracker, tokenizer: Tokenizer

@@ -92,13 +92,12 @@ class CountRatio:
         self._recent_cost = self._recent_obscured = 0.0
         self._customers: dict[bytes, _History] = {}  # the latest caller is last
 
-    def add(self, customer: bytes, cost: CallCost, fair: Usage, *, is_excess_paid: bool) -> None:
-        """Records a call. `fair` is its usage without the excess."""
+    def add(self, customer: bytes, cost: CallCost, fair: Usage) -> None:
+        """Records a call. `fair` is its usage without the excess, which is not paid."""
         if not cost.reported:
             return
-        unpaid = 0 if is_excess_paid else cost.excess
-        self.revenue += cost.reported - unpaid
-        self.checked_revenue += max(0, cost.checked - unpaid)
+        self.revenue += cost.reported - cost.excess
+        self.checked_revenue += max(0, cost.checked - cost.excess)
         self.calls += 1
         self.checked_calls += bool(cost.checked)
         self._recent_cost = self._recent_cost * limits.RATIO_DECAY + cost.reported

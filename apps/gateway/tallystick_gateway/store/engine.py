@@ -48,7 +48,7 @@ _MIGRATION_LOCK: Final = 0x74616C6C79  # any number that other programs are unli
 # Errors of PostgreSQL and SQLite that waiting does not fix.
 _PERMANENT: Final = re.compile(
     "authentication failed|no password|pg_hba|does not exist|[Pp]ermission denied|invalid"
-    "|not a database|malformed|unable to open|readonly|syntax error|already exists"
+    "|not a database|malformed|unable to open|readonly|syntax error|already exists|sslmode"
 )
 
 

@@ -10,8 +10,9 @@ import re
 import time
 from collections.abc import Callable, Generator
 from contextlib import suppress
+from ipaddress import ip_address
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 from urllib.parse import urlsplit
 
 import psycopg
@@ -20,6 +21,7 @@ from sqlalchemy import URL, Connection, Engine, create_engine, event, make_url
 from tallystick_gateway import limits
 
 _T = TypeVar("_T")
+_UNVERIFIED: Final = re.compile("certificate|does not support SSL")
 
 
 class _TimedConnection(psycopg.Connection[Any]):
@@ -56,6 +58,7 @@ def open_engine(text: str, load_json: Callable[[str | bytes], object]) -> Engine
     """Raises ValueError or SQLAlchemy's ArgumentError if the URL is invalid."""
     url, seconds = parse_url(text), int(limits.DATABASE_TIMEOUT_S)
     defaults: dict[str, object] = {
+        "client_encoding": "utf8",  # otherwise SQL_ASCII returns bytes
         "connect_timeout": seconds,
         "tcp_user_timeout": 2_000 * seconds,
         "keepalives_idle": seconds,
@@ -69,16 +72,43 @@ def open_engine(text: str, load_json: Callable[[str | bytes], object]) -> Engine
     }:
         # libpq accepts a missing client certificate, but gives up TLS if it may not look for one.
         defaults["sslcert"] = f"{os.devnull}/none"
+    if _needs_verification(url):
+        defaults["sslmode"] = "verify-full"
     engine = create_engine(
         url, hide_parameters=True, pool_timeout=seconds, json_deserializer=load_json
     )
 
     def connect(_: object, __: object, args: list[str], given: dict[str, Any]) -> _TimedConnection:
         options: dict[str, Any] = defaults | given | {"prepare_threshold": None}
-        return _TimedConnection.connect(*args, **options)
+        try:
+            return _TimedConnection.connect(*args, **options)
+        except psycopg.OperationalError as error:
+            reason = str(error).partition("\n")[0].rstrip(".")
+            if "sslmode" not in defaults or not _UNVERIFIED.search(reason):
+                raise
+            raise psycopg.OperationalError(
+                f"{reason}. A server on another host is verified unless the URL has an sslmode. "
+                "Add sslrootcert=FILE with the server's CA, or sslmode=prefer to trust the network"
+            ) from None
 
     event.listen(engine, "do_connect", connect)
     return engine
+
+
+def _needs_verification(url: URL) -> bool:
+    """Whether a URL leads to another host, and nobody has chosen an `sslmode`."""
+    if {"sslmode", "service", "PGSSLMODE", "PGSERVICE"} & {*url.query, *os.environ}:
+        return False
+    query = url.normalized_query
+    hosts = query.get("host") or [url.host or os.environ.get("PGHOST", "")]
+    addresses = query.get("hostaddr") or [os.environ.get("PGHOSTADDR", "")]
+    return not all(map(_is_local, ",".join([*hosts, *addresses]).split(",")))
+
+
+def _is_local(host: str) -> bool:
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return host in {"", "localhost"} or host.startswith(("/", "@"))  # a Unix socket
 
 
 def parse_url(text: str) -> URL:

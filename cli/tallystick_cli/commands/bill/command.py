@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import StrEnum
-from functools import cache
+from functools import cache, partial
 from operator import itemgetter
 from typing import Annotated, Any, Literal
 
@@ -22,6 +22,7 @@ from tallystick.statements.exports.invoice import Sum, by_name
 from tallystick.statements.internal import Bills, CachedBills
 from tallystick.texts.escaping import for_terminal
 from tallystick_cli.commands.bill.cache import current_bills
+from tallystick_cli.commands.bill.shop_zone import require_same_period
 from tallystick_cli.support import key_report
 from tallystick_cli.support.amounts import format_amount
 from tallystick_cli.support.bill_totals import Totals, Unit, format_totals, totals_text
@@ -35,7 +36,6 @@ from tallystick_cli.support.report_period import (
     FromOption,
     RebuildOption,
     ToOption,
-    ZoneOption,
     name_texts,
 )
 from tallystick_cli.support.session import Session
@@ -94,7 +94,12 @@ def bill(
     ] = "",
     start: FromOption = "",
     end: ToOption = "",
-    zone: ZoneOption = "UTC",
+    zone: Annotated[
+        str,
+        typer.Option(
+            help="Time zone of the period. Default: UTC. A shop in another zone needs it."
+        ),
+    ] = "",
     rebuild: RebuildOption = False,
     by_key: Annotated[bool, typer.Option("--by-key", help="List a gateway's API keys.")] = False,
     key_names: key_report.KeyNamesOption = None,
@@ -105,11 +110,14 @@ def bill(
     that customer's charges from all sellers.
     """
     atexit.register(gc.freeze)  # Python would scan all objects once more
-    billed = parse_billing_period(month, start, end, zone, time.time_ns())
+    period_in = partial(parse_billing_period, month, start, end, now_ns=time.time_ns())
+    billed = period_in(zone)
     period = billed.period
     with options.session() as opened:
         own_name = opened.book.principal_name(opened.client.signer.principal)
-        if billed.month and zone == "UTC" and not options.as_json:
+        if not zone:
+            require_same_period(opened.book.path.parent, period_in)
+        if billed.month and not zone and not options.as_json:
             _suggest_zone(opened)
         with current_bills(opened, period, rebuild=rebuild) as (cached, log_time_ns):
             if log_time_ns < period.to_ns <= time.time_ns():
@@ -137,7 +145,7 @@ def bill(
 
 
 def _suggest_zone(opened: Session) -> None:
-    """Names the ledger's only time zone, in which a shop's console counts its months."""
+    """Names the ledger's only time zone, for a customer who lacks the shop's settings."""
     with suppress(TallystickError):
         rows = opened.client.rows.get(ZoneRow, zone_ids(opened.client.ledger_id), stale=True)
         names = [each.name for each in rows if each and each.name != "UTC"]

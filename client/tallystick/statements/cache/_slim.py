@@ -20,7 +20,7 @@ of an account whose key was revoked therefore survive a restore.
 import logging
 import sqlite3
 from bisect import bisect_right
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass
 from operator import attrgetter
 from pathlib import Path
@@ -56,6 +56,11 @@ SELECT CASE cause WHEN 'CLAIM' THEN {LAST_NS} WHEN 'EXPIRY' THEN timestamp_ns + 
 """  # noqa: S608 - a constant
 _KEEP_GRANT_POSTINGS: Final = """
 INSERT OR IGNORE INTO grant_posting SELECT * FROM posting WHERE account = ? AND cause = 'GRANT'
+"""
+# Like `cursor`, this table is added at its first use, and an earlier release leaves it alone.
+_CREATE_OWNERS: Final = """
+CREATE TABLE IF NOT EXISTS own_account (account, payer, is_own, PRIMARY KEY (account, payer))
+    WITHOUT ROWID
 """
 _DROP_POSTINGS: Final = """
 DELETE FROM posting WHERE account = :account AND timestamp_ns < :ns;
@@ -185,6 +190,19 @@ class SlimProjection(Projection):
         values = {"next": next_ns, "oldest": next_ns - _RESUME_KEPT_NS}
         self._execute(_SAVE, state.account, resume=state.resume_ns, **values)
         return next_ns + _RESUME_EVERY_NS
+
+    def known_owners(self, account: AccountId) -> dict[bytes, bool]:
+        """Returns what `save_owners` has stored for an account."""
+        self._db.execute(_CREATE_OWNERS)
+        query = "SELECT payer, is_own FROM own_account WHERE account = ?"
+        return {payer: bool(is_own) for payer, is_own in self._db.execute(query, (account,))}
+
+    def save_owners(self, account: AccountId, is_own: Mapping[bytes, bool]) -> None:
+        """Stores whether each of these payers has the account's owner."""
+        with self._transaction():
+            self._db.execute(_CREATE_OWNERS)
+            rows = ((account, *each) for each in is_own.items())
+            self._db.executemany("INSERT OR REPLACE INTO own_account VALUES (?, ?, ?)", rows)
 
     def trim(self, account: AccountId) -> None:
         """Deletes some of the charges that are older than `keep_days`."""

@@ -9,13 +9,15 @@ from starlette.requests import Request
 
 from tallystick import AccessDenied, UnitTotals
 from tallystick.statements.exports.invoice import Sum
-from tallystick.statements.internal import Payers
+from tallystick.statements.internal import Payers, SlimProjection
 from tallystick.statements.reports import Group
 from tallystick.texts.timestamps import parse_instant
 from tallystick_console.auditor.supply import Supply
-from tallystick_console.console import ConsoleContext
 from tallystick_console.pages import summaries
 from tallystick_console.pages.statement import default_seller
+from tallystick_console.reports import own_accounts
+from tallystick_console.reports.own_accounts import OwnAccounts
+from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import rounded
 
@@ -54,25 +56,25 @@ def test_a_provider_earns_no_share_of_its_own_grant_but_pays_commission_on_it():
     assert found == {b"lab": (200, 40), b"hub": (70, 0)}
 
 
-def test_each_provider_finds_its_own_accounts_once_unless_its_key_is_revoked():
-    owners, asked = {b"a": b"lab", b"b": b"hub"}, []
+def test_a_providers_own_accounts_stay_known_after_its_key_is_revoked(tmp_path, monkeypatch):
+    lab, owners, is_revoked = b"l" * 16, {b"a": b"lab", b"b": b"hub"}, False
 
     def get_many(accounts, signer):
-        asked.append(signer.principal)
-        if signer.principal == b"gone":
-            raise AccessDenied("revoked")
-        return [
-            SimpleNamespace(owner=owners[each]) if each in owners else None for each in accounts
-        ]
+        if is_revoked:
+            raise AccessDenied(f"{signer} is revoked")
+        return [SimpleNamespace(owner=owners[x]) if x in owners else None for x in accounts]
 
-    providers = {name: Mock(**{"payee.signer.principal": name}) for name in (b"lab", b"gone")}
-    console = Mock(
-        _is_own={}, providers=lambda: providers, **{"ledger.accounts.get_many": get_many}
-    )
-    for _ in range(2):
-        found = ConsoleContext.own_accounts(console, dict.fromkeys(providers, (b"a", b"b", b"c")))
-        assert found == {b"lab": {b"a"}, b"gone": set()}
-    assert asked == [b"lab", b"gone", b"gone"]
+    def new_console():
+        ledger = Mock(ledger_id=bytes(32), **{"accounts.get_many": get_many})
+        signers = {lab: SimpleNamespace(principal=b"lab")}
+        return OwnAccounts(ledger, ProjectionSync(ledger, tmp_path, lambda: signers, Mock()))
+
+    payers = Payers(third_parties={lab: (b"a", b"b", b"c")})
+    monkeypatch.setattr(own_accounts, "read_payers", lambda *_, **__: payers)
+    monkeypatch.setattr(SlimProjection, "followed", lambda *_: SimpleNamespace(resume_ns=1))
+    new_console().search(lab)
+    is_revoked = True
+    assert new_console().find({lab: (b"a", b"b", b"c", b"later")}) == {lab: {b"a"}}
 
 
 @pytest.mark.parametrize(

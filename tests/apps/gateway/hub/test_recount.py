@@ -52,7 +52,7 @@ def recount(folder):
 
     async def run(counts, fields=None, *, path=CHAT, sent=None, template=TEMPLATE, **route):
         (folder / "chat_template.jinja").write_text(template)
-        route = {"tokenizer": "m", "recount": "charge", "max_output": 5_000} | route
+        route = {"tokenizer": "m", "max_output": 5_000} | route
         routes = {"m": ROUTE.with_limits(JoinedLimits(5_000), route)}
         request = APIS[path].parse({"model": "m"} | BODIES.get(path, {}) | (fields or {}), routes)
         tracker, ratio = new_tracker(request), CountRatio()
@@ -81,8 +81,6 @@ def recount(folder):
 )
 async def test_the_charge_and_the_ratio_agree_on_too_many_tokens(recount, reported, charged, ratio):
     assert await recount(reported, {"messages": [USER]}) == (charged, ratio, sum(charged))
-    only_reported = await recount(reported, {"messages": [USER]}, recount="report")
-    assert only_reported == (reported, ratio, sum(reported))
 
 
 @pytest.mark.parametrize(
@@ -198,7 +196,7 @@ async def test_reasoning_is_paid_as_such_only_as_far_as_it_is_sent(recount):
 
 def add_calls(ratio, customer, cost, usage=PLAIN, count=3):
     for _ in range(count):
-        ratio.add(customer, cost, usage, is_excess_paid=True)
+        ratio.add(customer, cost, usage)
 
 
 def test_the_alert_sums_over_all_customers_but_routing_does_not():
@@ -215,7 +213,7 @@ def test_the_alert_sums_over_all_customers_but_routing_does_not():
     add_calls(ratio, b"small", CallCost(100, 100))
     for customer in (b"a", b"b", BY_X402):
         add_calls(ratio, customer, CallCost(400, 400, 300))
-    assert scrape() == [3.25, 0.5]
+    assert scrape() == [3.25, 400 / 1_700]  # the excess is not revenue
     costs = [ratio.expected_cost(each, PLAIN, price) for each in (b"a", b"small", b"new", BY_X402)]
     assert costs == [400, 100, 100, 100]
 
@@ -256,7 +254,7 @@ async def test_inflation_is_not_paid_and_loses_each_customer_that_meets_it(place
     cheat = await hub.join("cheat", (1, 1))
     cheat.model.prompt_tokens = 3_000
     keys = [(await hub.customer(name))[0] for name in ("bob", "cy", "dee")]
-    async with Gateway(settings(place, tokenizer=str(folder), recount="charge")) as gateway:
+    async with Gateway(settings(place, tokenizer=str(folder))) as gateway:
         for key in keys:
             replies = [
                 await chat(place, gateway, key, messages=[USER], max_tokens=10) for _ in range(4)

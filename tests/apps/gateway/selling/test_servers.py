@@ -172,7 +172,9 @@ def test_large_price_changes(changes, is_large):
 
 
 def test_another_providers_server_is_left_alone(database):
-    own = f'[routes.a]\n{TABLE}region = "eu"\nrecount = "charge"\n[[routes.a.upstreams]]\n{TABLE}'
+    own = (
+        f'[routes.a]\n{TABLE}region = "eu"\nrecount_tolerance = 9\n[[routes.a.upstreams]]\n{TABLE}'
+    )
     theirs = f'[[routes.a.upstreams]]\nupstream = "{OLD}"\nprovider = "lab"\n'
     (database.directory / "gateway.toml").write_text(TOP + own + theirs)
     assert servers.get(database, OLD).base_route.region == "eu"
@@ -183,4 +185,4 @@ def test_another_providers_server_is_left_alone(database):
     checks.server_keys = {OLD: KEY}
     route = asyncio.run(checks.run(Settings.load(database.directory), {})).running["a"]
     assert route.upstream == ""
-    assert [(x.upstream, x.secret, x.recount) for x in route.upstreams] == [(OLD, "", "charge")]
+    assert [(x.upstream, x.secret, x.recount_tolerance) for x in route.upstreams] == [(OLD, "", 9)]
