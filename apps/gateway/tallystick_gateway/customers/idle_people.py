@@ -23,14 +23,14 @@ _DEFAULT_DAYS: Final = 7
 
 def pause_after_s(settings: Settings) -> int:
     """Returns how long after a login a person's keys pause; 0 for never."""
-    oidc = settings.console and settings.console.oidc
+    oidc = settings.console.oidc if settings.console else None
     if not oidc:
         return 0
     return (_DEFAULT_DAYS if oidc.pause_after_days is None else oidc.pause_after_days) * _DAY_S
 
 
 def has_default_pause(settings: Settings) -> bool:
-    oidc = settings.console and settings.console.oidc
+    oidc = settings.console.oidc if settings.console else None
     return oidc is not None and oidc.pause_after_days is None
 
 
