@@ -307,10 +307,14 @@ async def test_an_unknown_outcome_is_retryable_only_if_a_repeat_pays_nothing(pay
     await (await block.__aenter__()).observe(5)
     lose_responses(simulation)
     assert not (await raised(ts.OutcomeUnknown, block.__aexit__(None, None, None))).retryable
-    for name, pay in payers.unkeyed.items():
+    unkeyed, keyed = payers.unkeyed, payers.keyed
+    # A correction reads before it sends.
+    for correct in (unkeyed.pop("refund"), unkeyed.pop("reprice"), keyed.pop("refund")):
+        await raised(ts.ConnectionFailed, correct(5, deadline_s=2.5))
+    for name, pay in unkeyed.items():
         error = await raised(ts.OutcomeUnknown, pay(5, deadline_s=2.5))
         assert error.retryable == (name in ("capture", "redeem", "redeem_many"))
-    for name, pay in payers.keyed.items():
+    for name, pay in keyed.items():
         error = await raised(ts.OutcomeUnknown, pay(5, idempotency_key=name, deadline_s=2.5))
         assert error.retryable
 
