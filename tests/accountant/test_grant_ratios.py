@@ -8,7 +8,8 @@ from tests.accountant.calls import Caller, part_of
 from tests.accountant.ledger import USD, Profile, fake_node
 from tests.accountant.market import Market
 
-from tallystick import LimitExceeded, LimitOf
+from tallystick import Client, LimitExceeded, LimitOf
+from tallystick.statements.internal import RecentProjection
 
 
 @pytest.fixture
@@ -86,6 +87,19 @@ def test_a_late_capture_frees_the_limit_and_can_leave_a_claim(market):
     assert 0 < late.call.debt < late.cost * 6 // 10
     corrections.refund_by_sdk(market, late.call)
     check_reports(market)
+
+
+def test_recent_log_gives_no_report_of_an_extension_without_its_hold(market, tmp_path):
+    def is_complete(since_ns):
+        with RecentProjection(tmp_path / str(since_ns), client, since_ns, since_ns) as recent:
+            return recent.load([market.ids["ann.usd"]])
+
+    upgrade(market)
+    caller = ann_calls(market, 0.25)
+    (row,) = caller.holds.get([caller.call.hold], signer=caller.payer)
+    extend(caller, caller.cost)
+    with Client.from_profile(market.profile.directory, key="ann") as client:
+        assert [is_complete(row.created_at_ns + each) for each in (0, 1)] == [True, False]
 
 
 def test_usage_is_billed_at_the_prices_of_its_time(market):

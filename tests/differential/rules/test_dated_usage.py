@@ -8,6 +8,7 @@ from tests.differential.cases.prices import MINUTE_NS
 from tests.differential.rules.fifth import Market
 
 from tallystick_ledger.codes import Code
+from tallystick_ledger.spec.envelopes import Sweeper
 
 DAY_NS = 86_400 * SECOND_NS
 
@@ -99,8 +100,11 @@ def test_a_repeat_is_recognized_even_if_it_is_too_old(engine):
     assert codes == [Code.OK, Code.REFERENCE_USED]
 
 
-def test_grants_are_those_at_the_time_of_recording(engine):
+@pytest.mark.parametrize("is_swept", [True, False])
+def test_grants_are_those_at_the_time_of_recording(engine, monkeypatch, is_swept):
     market = market_of(engine)
+    if not is_swept:  # as in a block with too many expiries, but only in the specification
+        monkeypatch.setattr(Sweeper.__init__, "__defaults__", (0,))
     market.grant(100, 100)
     at_ns = market.book.now_ns
     assert code_of(market, event(market, at_ns), at_ns + DAY_NS) is Code.OK

@@ -104,6 +104,12 @@ async def test_a_restart_charges_each_journal_to_its_payees_at_their_prices(work
     assert not (worker.directory / "journal-1").exists()
 
 
+async def test_a_restart_charges_the_whole_hold_for_usage_above_it(worker):
+    (await worker.reserve(50)).record(USED)
+    await restart(worker)
+    assert (await worker.earned(), worker.uncharged) == ((50, 0), [])
+
+
 async def test_power_cuts_do_not_charge_late_calls_again(worker):
     path = worker.directory / "journal"
     for _ in range(3):
