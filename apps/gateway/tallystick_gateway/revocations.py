@@ -173,7 +173,7 @@ def _refund(keys: ApiKeys, entry: Entry) -> None:
         entry.subject, refunded, bool(entry.details["is_full"]), disputed=disputed
     )
     # The ledger still has the debit, so no step is due.
-    refunds.record(keys.database, report, is_top_up=False)
+    refunds.record(keys.database, report, adds_step=False)
 
 
 # Each raises NotFound if there is nothing to do.

@@ -61,8 +61,7 @@ class Debit:
 
     @property
     def key(self) -> int:
-        """The transfer's idempotency key. It must never change."""
-        return reference_number(f"withdrawal {self.id}")
+        return key_of(self.id)
 
     @property
     def is_pending(self) -> bool:
@@ -76,6 +75,11 @@ class Debit:
     def time_ns(self) -> int:
         """Its place among the credits. A legacy debit follows those of the same second."""
         return self.created_at_ns or (self.created_at + 1) * NS_PER_S
+
+
+def key_of(debit_id: str) -> int:
+    """Returns the idempotency key of a debit's transfer. It must never change."""
+    return reference_number(f"withdrawal {debit_id}")
 
 
 def get(database: Database, account: str, debit_id: str) -> Debit | None:

@@ -12,7 +12,7 @@ from tallystick_gateway.store.database import Database, WriteTransaction
 _REPORTED: Final = "payment.refund_changed"
 _SETTLED: Final = "payment.refund_settled"
 _WON: Final = "payment.dispute_won"
-ID_PREFIX: Final = "stripe-"
+_ID_PREFIX: Final = "stripe-"
 REFUND: Final = "refund"
 
 
@@ -24,7 +24,7 @@ class Step:
         intent: The payment's PaymentIntent.
         cause: `refund`, or the ID of a dispute.
         before: What was refunded or in dispute before the change.
-        after: The same after it. It is lower if the seller has won a dispute.
+        after: The same after it. It is not higher if the seller has won a dispute.
         disputed: The part of `after` that is in dispute.
         paid: The payment's total, or 0 if that is unknown.
     """
@@ -37,12 +37,16 @@ class Step:
     paid: int
 
     @property
+    def is_won(self) -> bool:
+        return self.after <= self.before
+
+    @property
     def id(self) -> str:
         """The ID of its debit or credit, which a resent event also gives after a restore."""
         if self.cause == REFUND:
-            return f"{ID_PREFIX}{self.intent}-{REFUND}-{self.after - self.disputed}"
-        outcome = "won" if self.after < self.before else "open"
-        return f"{ID_PREFIX}{self.intent}-{self.cause}-{outcome}"
+            return f"{_ID_PREFIX}{self.intent}-{REFUND}-{self.after - self.disputed}"
+        outcome = "won" if self.is_won else "open"
+        return f"{_ID_PREFIX}{self.intent}-{self.cause}-{outcome}"
 
 
 def add(change: WriteTransaction, step: Step) -> None:
@@ -53,6 +57,12 @@ def add(change: WriteTransaction, step: Step) -> None:
 def of_intent(database: Database, intent: str) -> list[Step]:
     """Returns a payment's steps, oldest first."""
     return [*map(_decode, audit_log.about(database, _REPORTED, intent))]
+
+
+def exists(database: Database, step_id: str) -> bool:
+    """Whether a debit's ID is a step's. The seller's own IDs may have the same prefix."""
+    intent = step_id.removeprefix(_ID_PREFIX).partition("-")[0]
+    return any(each.id == step_id for each in of_intent(database, intent))
 
 
 def unsettled(database: Database, after: int) -> tuple[list[Step], int]:

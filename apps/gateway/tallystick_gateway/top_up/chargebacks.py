@@ -5,7 +5,8 @@ Invariants:
 1. Only a change that `refunds.record` has stored as a step moves money. A repeated or outdated
    event changes no total, and totals that release 0.12.0 stored have no steps.
 2. A step's debit or credit has the step's ID, so it happens once, whoever repeats it.
-3. Nothing is taken if the seller has debited the customer by hand since the payment.
+3. Nothing is taken if the seller has debited the customer by hand since the payment, or if a
+   restore of the database has lost another debit since then. The seller reviews such a step.
 4. A won dispute returns no more than the gateway has taken for that payment.
 """
 
@@ -15,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick import AccountId, RecordRefused
+from tallystick import AccountId, RecordRefused, Signer
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.problems.errors import CreditFailed, Rejected
 from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
@@ -31,7 +32,7 @@ from tallystick_gateway.store.customers import PAUSED
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK
 from tallystick_gateway.store.payments import Credit, Payments
-from tallystick_gateway.store.refund_steps import ID_PREFIX, Step
+from tallystick_gateway.store.refund_steps import Step
 from tallystick_gateway.top_up import refunds
 from tallystick_gateway.top_up.debits import Debits
 
@@ -61,53 +62,76 @@ class Chargebacks:
         for number, step in enumerate(steps):
             if await to_thread(refund_steps.is_settled, self.database, step):
                 continue
-            if credit is not None and step.after < step.before:
+            if credit is not None and step.is_won:
                 await self._give_back(step, steps[:number], credit, reviewed)
             elif credit is not None:
-                await self._take_back(step, credit, reviewed)
+                await self._take_back(step, steps[0], credit, reviewed)
             await to_thread(refund_steps.settle, self.database, step)
 
-    async def _take_back(self, step: Step, credit: Credit, reviewed: int) -> None:
+    def list_if_refunded(self, credit: Credit) -> None:
+        """Lists a refunded payment that proves to have been credited before a restore of the
+        database. Its steps may have been settled without it. This method blocks.
+        """
+        if refunds.blocking_failure(self.database, credit):
+            self._alert(_REVIEW, credit.payment_id, credit, credit.amount)
+
+    async def _take_back(self, step: Step, first: Step, credit: Credit, reviewed: int) -> None:
         account, due = credit.account.hex(), _share(step, credit, reviewed)
-        if step.paid and not due:
+        # What the seller has allowed for by hand may be a dispute that it has won since.
+        is_unclear = step.before < reviewed or (not due and (reviewed or first.before))
+        if step.paid and not (due or is_unclear):
             return
         customer = await to_thread(customers.find, self.database, account)
-        if not step.paid or customer is None or await to_thread(self._is_by_hand, step, credit):
-            await to_thread(self._alert, _REVIEW, step, credit, due or credit.amount)
+        if is_unclear or not due or customer is None or await self._may_be_taken(step, credit):
+            await to_thread(self._alert, _REVIEW, step.id, credit, due or credit.amount)
             return
         taken = 0
-        if seeds := await to_thread(members.owner_seeds, self.database, account):
-            owner = members.signer_of(customer, seeds[0])
-            with suppress(
-                Rejected, RecordRefused
-            ):  # nothing is available, or may leave the account
+        if owner := await to_thread(self._owner, credit):
+            with suppress(Rejected, RecordRefused):  # nothing is available, or may be moved
                 taken = (await self.debits.take(account, owner, CHARGEBACK, step.id, due)).amount
         if taken < due:
             if customer.is_open:
                 await to_thread(key_changes.set_customer_state, self.database, customer, PAUSED)
             kind = _SHORTFALL if customer.is_open else _REVIEW
-            await to_thread(self._alert, kind, step, credit, due - taken)
+            await to_thread(self._alert, kind, step.id, credit, due - taken)
 
-    def _is_by_hand(self, step: Step, credit: Credit) -> bool:
-        """Whether the seller may have taken this money back, and the gateway has not begun to."""
-        made = debits.of_account(self.database, credit.account.hex())
+    def _owner(self, credit: Credit) -> Signer | None:
+        customer = customers.find(self.database, credit.account.hex())
+        seeds = members.owner_seeds(self.database, credit.account.hex())
+        return members.signer_of(customer, seeds[0]) if customer and seeds else None
+
+    async def _may_be_taken(self, step: Step, credit: Credit) -> bool:
+        """Whether another debit may have taken this money, and the gateway has not begun to."""
+        made = await to_thread(debits.of_account, self.database, credit.account.hex())
         if any(each.id == step.id for each in made):
             return False
-        later = (each for each in made if each.time_ns >= credit.created_at_ns)
-        return any(not each.id.startswith(ID_PREFIX) for each in later)
+        for each in made:
+            is_later = each.time_ns >= credit.created_at_ns
+            if is_later and not await to_thread(refund_steps.exists, self.database, each.id):
+                return True
+        return await self._has_forgotten_debit(step, credit)
+
+    async def _has_forgotten_debit(self, step: Step, credit: Credit) -> bool:
+        owner = await to_thread(self._owner, credit)
+        return owner is not None and await self.debits.has_forgotten(credit, owner, step.id)
 
     async def _give_back(
         self, step: Step, earlier: list[Step], credit: Credit, reviewed: int
     ) -> None:
-        """Returns what was taken for a won dispute, less what the payment's refunds still lack."""
+        """Returns what was taken for a won dispute, less what the payment's refunds still lack.
+
+        It lists the rest of the dispute's share, which the seller may have collected by hand.
+        """
+        if step.after == step.before and not await self._has_forgotten_debit(step, credit):
+            return
+        share = -_share(step, credit, reviewed)
         still_due = max(0, sum(_share(each, credit, reviewed) for each in (*earlier, step)))
         taken = await to_thread(self._net_taken, earlier, credit)
-        amount = min(-_share(step, credit, reviewed), max(0, taken - still_due))
-        if amount:
+        if amount := min(share, max(0, taken - still_due)):
             with suppress(CreditFailed):  # it is then listed as a failed payment
                 await self.pay(step.id, credit.account, amount)
-        elif not await to_thread(self._has_fallen_short, earlier, credit):
-            await to_thread(self._alert, _REVIEW, step, credit, credit.amount)
+        if rest := (share or credit.amount) - amount:
+            await to_thread(self._alert, _REVIEW, step.id, credit, rest)
 
     def _net_taken(self, steps: list[Step], credit: Credit) -> int:
         ids = {each.id for each in steps}
@@ -116,12 +140,9 @@ class Chargebacks:
         taken = sum(each.amount for each in made if each.id in ids)
         return taken - sum(each.amount for each in returned if each.payment_id in ids)
 
-    def _has_fallen_short(self, steps: list[Step], credit: Credit) -> bool:
-        return any(audit_log.has(self.database, _SHORTFALL, credit.payment_id, x.id) for x in steps)
-
-    def _alert(self, kind: str, step: Step, credit: Credit, amount: int) -> None:
+    def _alert(self, kind: str, step: str, credit: Credit, amount: int) -> None:
         details = {"account": credit.account.hex(), "amount": self.amounts.format(amount)}
-        audit_log.notify(self.database, kind, credit.payment_id, step.id, step=step.id, **details)
+        audit_log.notify(self.database, kind, credit.payment_id, step, step=step, **details)
 
 
 def _share(step: Step, credit: Credit, reviewed: int) -> int:

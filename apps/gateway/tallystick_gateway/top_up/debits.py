@@ -22,6 +22,7 @@ from tallystick import (
     ConnectionFailed,
     FundsHeld,
     HistoryFilter,
+    HistoryRecord,
     InsufficientFunds,
     RecordRefused,
     ReferenceUsed,
@@ -38,6 +39,7 @@ from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import audit_log, customers, debits, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN, Debit
+from tallystick_gateway.store.payments import Credit
 from tallystick_gateway.top_up import refunds, transfers
 from tallystick_ledger.ids import NS_PER_S
 
@@ -147,6 +149,31 @@ class Debits:
             | {"account": debit.account, "status": "pending" if debit.is_pending else "short"}
             for debit in await to_thread(debits.unsettled, self._database)
         ]
+
+    async def has_forgotten(self, credit: Credit, owner: Signer, other_than: str) -> bool:
+        """Whether a restore of the database has lost a debit that followed a credit, except for
+        the debit with the ID `other_than`.
+        """
+        settings, account = self._settings, credit.account
+        made = await to_thread(debits.of_account, self._database, account.hex())
+        known = {debits.key_of(other_than), *(each.key for each in made)}
+        payee = settings.top_up.account if settings.top_up else settings.account
+
+        def is_forgotten(entry: HistoryRecord) -> bool:
+            sent = entry.record
+            return (
+                entry.sequence > credit.sequence
+                and isinstance(sent, Transfer)
+                and sent.credit_account.hex() == payee
+                and sent.reference not in known
+            )
+
+        connection = self._client._connection  # noqa: SLF001 - no public search asks two nodes
+        for first_s, last_s in await to_thread(audit_log.lost_periods, self._database):
+            wanted = _transfers_between(first_s, last_s)
+            if await first_confirmed(connection, account, wanted, is_forgotten, owner):
+                return True
+        return False
 
     def describe(self, debit: Debit) -> dict[str, str]:
         """Returns a debit as the admin API and the commands show it."""

@@ -4,6 +4,7 @@ A refund names only the PaymentIntent, whose id is in its payment's note.
 """
 
 import re
+from collections import Counter
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Final
@@ -62,17 +63,19 @@ class Report:
     paid: int = 0
 
 
-def record(database: Database, report: Report, *, is_top_up: bool) -> None:
+def record(database: Database, report: Report, *, adds_step: bool = True) -> None:
     """Records the totals so far. The order of the calls does not matter.
 
-    If the payment `is_top_up`, a change is also stored as a step, for `chargebacks.py`.
+    A change is also stored as a step, for `chargebacks.py`, even if the payment is unknown: it may
+    be arriving at this moment.
     """
     intent = report.intent
     with database.change() as change:
         if report.dispute and refund_steps.is_won(database, intent, report.dispute):
             return
         old = _totals_of(database, intent)
-        disputed = 0 if report.is_won else report.disputed
+        step = _step(database, report, old) if adds_step else None
+        disputed = step.disputed if step else report.disputed
         reported = {"refunded": report.refunded, "disputed": disputed, "is_full": report.is_full}
         new = {name: max(getattr(old, name), value) for name, value in reported.items()}
         totals = replace(old, **new)
@@ -81,21 +84,29 @@ def record(database: Database, report: Report, *, is_top_up: bool) -> None:
             audit_log.record(change, "payment.refunded", intent, **new)
         if disputed > old.disputed:
             audit_log.record(change, "alert.chargeback", intent, disputed=disputed)
-        if is_top_up and (step := _step(database, report, old, totals)):
+        if step:
             refund_steps.add(change, step)
         if report.is_won:
             refund_steps.note_won(change, intent, report.dispute)
 
 
-def _step(database: Database, report: Report, old: RefundTotals, new: RefundTotals) -> Step | None:
-    """Returns the change that a report makes to what is refunded or in dispute, if any."""
+def _step(database: Database, report: Report, old: RefundTotals) -> Step | None:
+    """Returns the change that a report makes to what is refunded or in dispute, if any.
+
+    Disputes add up. A total that has no steps counts as that of the reported dispute. A won dispute
+    is always a step, because a restore of the database may have lost its start.
+    """
     steps = refund_steps.of_intent(database, report.intent)
     was_disputed = steps[-1].disputed if steps else old.disputed
-    disputed = max(was_disputed, report.disputed)
-    if report.is_won:
-        disputed = max(0, was_disputed - report.disputed)
-    before, after = old.refunded + was_disputed, new.refunded + disputed
-    if after == before:
+    others = Counter[str]()
+    for each in steps:
+        if each.cause not in {REFUND, report.dispute}:
+            others[each.cause] += each.after - each.before
+    own = was_disputed - (+others).total()
+    increase = -min(own, report.disputed) if report.is_won else max(0, report.disputed - own)
+    disputed = was_disputed + increase
+    before, after = old.refunded + was_disputed, max(old.refunded, report.refunded) + disputed
+    if after == before and not report.is_won:
         return None
     return Step(report.intent, report.dispute or REFUND, before, after, disputed, report.paid)
 

@@ -208,11 +208,11 @@ class TopUps:
         """
         known = await asyncio.to_thread(self._payments_of, report.intent)
         paid = report.paid or max(map(refunds.paid_of, known), default=0)
-        record = partial(refunds.record, is_top_up=bool(known))
-        await asyncio.to_thread(record, self._database, replace(report, paid=paid))
+        await asyncio.to_thread(refunds.record, self._database, replace(report, paid=paid))
         return await self._apply_refunds(report.intent)
 
     async def _apply_refunds(self, intent: str) -> list[Credit]:
+        await self._history.recheck(RECHECK_TIMEOUT_S)  # a credit that is lost is not taken back
         for credit in await asyncio.to_thread(self._payments_of, intent):
             await self._apply_blocking_failure(credit)
         found = await asyncio.to_thread(self._payments_of, intent)
@@ -504,6 +504,8 @@ class TopUps:
         if envelope and (receipt := await resolve(self._signer)) and receipt.ok:
             await self._save(replace(credit, sequence=receipt.sequence))
         elif found := await self._history.find(credit):
+            if not envelope:
+                await asyncio.to_thread(self._chargebacks.list_if_refunded, found)
             await self._save(found)
         elif cancels:
             await asyncio.to_thread(self._payments.swap, credit, envelope, failure=failure)

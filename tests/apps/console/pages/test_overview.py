@@ -142,7 +142,7 @@ def test_payments_that_need_a_decision(shop):
         shop.apply(problem, CUSTOMER="payer", AMOUNT=1)
     shop.attempt(f"top-up credit payer '1 USD' --source cash --id {odd_id}")
     with closing(Database(shop.gateway)) as database:
-        refunds.record(database, refunds.Report("pi_1", 1, False), is_top_up=False)
+        refunds.record(database, refunds.Report("pi_1", 1, False), adds_step=False)
         Payments(database).record("stripe", "cs_1", bytes.fromhex(account), 5 * 10**9, "pi_1")
         Payments(database).record(CODE_SOURCE, "lost", b"a" * 16, 1, "", MISSING_ACCOUNT)
     with cured(shop.gateway, ProblemKind.PAYMENT_DUPLICATE) as problem:

@@ -151,7 +151,7 @@ def test_revocations_since_the_backup_are_repeated_once(store, tmp_path, monkeyp
     Payments(store).record("bank", "2", ACCOUNT, 7, "")
     for payment in "12":
         Payments(store).swap(*Payments(store).get("bank", payment), failure=CANCELLED)
-    refunds.record(store, refunds.Report("pi_1", 5, True), is_top_up=False)
+    refunds.record(store, refunds.Report("pi_1", 5, True), adds_step=False)
     run(store, "export-audit-log", file := tmp_path / "log.jsonl")
 
     monkeypatch.delenv(URL_VARIABLE, raising=False)

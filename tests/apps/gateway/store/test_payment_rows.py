@@ -131,7 +131,7 @@ def test_totals_have_only_the_credited_payments_of_a_period(database):
 
 
 def test_refund_totals_only_grow_and_each_new_one_needs_a_review(database):
-    refunds.record(database, refunds.Report("pi_1", 20, False), is_top_up=False)
+    refunds.record(database, refunds.Report("pi_1", 20, False), adds_step=False)
     refunds.mark_reviewed(database, "pi_1")
     for refunded, disputed, is_full, failure in (
         (10, 0, False, ""),
@@ -140,7 +140,7 @@ def test_refund_totals_only_grow_and_each_new_one_needs_a_review(database):
         (20, 0, False, CANCELLED),
     ):
         refunds.record(
-            database, refunds.Report("pi_1", refunded, is_full, disputed=disputed), is_top_up=False
+            database, refunds.Report("pi_1", refunded, is_full, disputed=disputed), adds_step=False
         )
         assert [refunds.failure_of(database, x) for x in ("pi_1", "pi_2")] == [failure, ""]
     assert actions(database) == ["refunded", "reviewed", "refunded", "chargeback", "refunded"]
@@ -150,7 +150,7 @@ def test_a_lost_refunded_credit_is_repeated_only_if_lost_debits_have_taken_it_ba
     set_time(database, 100)
     payments, names = Payments(database), ("refunded", "cancelled", "kept")
     lost = [add_credit(database, x, sequence=7, note=f"pi_{x}") for x in names]
-    refunds.record(database, refunds.Report("pi_refunded", 50, True), is_top_up=False)
+    refunds.record(database, refunds.Report("pi_refunded", 50, True), adds_step=False)
     set_time(database, 200)
     with database.change() as change:
         for credit in lost:

@@ -77,7 +77,7 @@ def test_tokens_logins_codes_invitations_and_payments_end_again(keys):
         sign_ups.revoke(database, invitation.id)
         sign_ups.allow(database, ["invitations"])
         Payments(database).swap(*Payments(database).get("bank", "1"), failure=CANCELLED)
-        refunds.record(database, refunds.Report("pi_1", 5, True), is_top_up=False)
+        refunds.record(database, refunds.Report("pi_1", 5, True), adds_step=False)
         with database.change() as change:
             for name in ("ann", "ben"):
                 key_changes.record(change, "key.unlinked", keys.get(name))

@@ -235,7 +235,8 @@ async def test_either_field_marks_a_full_refund_but_a_full_dispute_only_holds(sh
         Payments(shop.database).record("bank", intent, ann, 9, intent)  # is not Stripe's
         fields = {"type": "charge.refunded", "payment_intent": intent, "amount": 9} | charge
         assert await deliver(shop, event(ann, **fields)) == (200, status)
-    assert [x.source for x in await shop.top_ups.refund(Report("pi_4", disputed=9))] == ["stripe"]
+    repeat = Report("pi_4", dispute="cs_live_1", disputed=9)
+    assert [x.source for x in await shop.top_ups.refund(repeat)] == ["stripe"]
     assert [x.subject for x in audit_log.latest(shop.database, "alert.chargeback", 9)] == ["pi_4"]
 
 
