@@ -122,7 +122,8 @@ FOLDER_LAYERS: Final = {
         internal
     """,
     "tallystick_gateway.problems": """
-        server_faults errors error_codes wording claim_problems server_problems seller_problems
+        server_faults errors error_codes wording claim_problems server_problems stripe_problems
+        seller_problems
         refusals
     """,
     "tallystick_gateway.customers": "key_records budgets plan *",
