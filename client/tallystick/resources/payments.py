@@ -13,6 +13,7 @@ refunds, repricings and accepted disputes cannot add up to more than the payment
 """
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from tallystick.base.batches import send_batch
 from tallystick.building.draft import build, require_amount
@@ -25,10 +26,8 @@ from tallystick.errors.key_lookups import KeyLookup
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
-from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.reused_references import KINDS
 from tallystick.resources._cited_payment import CitedPayment
-from tallystick.resources._metering import Metering
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.texts.id_resolution import Party
@@ -54,6 +53,9 @@ from tallystick_ledger.records import (
     Transfer,
 )
 from tallystick_ledger.signing.keys import SigningKey
+
+if TYPE_CHECKING:
+    from tallystick.prices.usage import Usage
 
 _UNKNOWN_TIME = TimestampNs(0)
 _NO_MANDATE = MandateId(NO_ID)
@@ -297,7 +299,7 @@ class Payments(Resource):
         *,
         card: CardId | str = _ANY_CARD,
         model: NameId | str,
-        usage: Usage | ServedUsage | str,
+        usage: "Usage | ServedUsage | str",
         tier: str = "",
         region: str = "",
         quote: Quote | None = None,
@@ -357,6 +359,10 @@ class Payments(Resource):
         """
         resolved = resolve_reference(reference, idempotency_key, replay)
         card = self._ids.plain(CardId, card)
+        # A program that only transfers does not load the prices.
+        from tallystick.prices.usage import parse_usage  # noqa: PLC0415
+        from tallystick.resources._metering import Metering  # noqa: PLC0415
+
         metering = Metering(
             self._connection,
             self._ids.account(payer_account),

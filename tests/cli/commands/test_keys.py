@@ -55,7 +55,7 @@ def test_commands_accept_and_show_key_names(run: Run) -> None:
     assert [key["name"] for key in listed] == ["agent", "alice", "bob", "operator"]
     assert "operator\toperator" in run("key", "list").out
     limited = run("limit", "set", "3 USD", "--of-key", "agent")
-    assert limited.out == "Limited key agent to 3.00 USD a day.\n"
+    assert limited.out.startswith("Limited key agent to 3.00 USD a day. ")
     assert "key agent" in run("limit", "list", "-k", "alice").out
     assert run("transfer", "till", "shop", "4 USD", "-k", "agent").exit_code == 3
     principals = run("principal", "list", "--json").json["principals"]

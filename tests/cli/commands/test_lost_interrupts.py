@@ -9,7 +9,7 @@ pytestmark = pytest.mark.thorough
 
 PROGRAM = """
 import signal, sys, time
-from tallystick import cli
+import tallystick_cli as cli
 
 def pages():
     try:

@@ -217,7 +217,8 @@ def test_commands_list_providers_and_meters_and_suggest_models(run: Run, tmp_pat
     path.write_text(json.dumps({"acme-1": entry, "bad": entry | {"input_cost_per_token": "5"}}))
     assert run("providers", str(path))[1].splitlines() == ["acme\t1", "1 providers."]
     listed = run("models", str(path), "acme")[1].splitlines()
-    assert listed == ["acme-1\tinput\tstandard\t*\t\t\t1.50 USD", "1 models of acme, 1 prices."]
+    assert listed[:-1] == ["acme-1\tinput\tstandard\t*\t\t\t1.50 USD"]
+    assert listed[-1].startswith("1 models of acme, 1 prices. Left out: bad: ")
     price = ("--usage", "input=1", *AT)
     assert "did you mean acme?" in run("charge", str(path), "acmee", "--model", "x", *price)[2]
     assert "did you mean acme-1?" in run("charge", str(path), "acme", "--model", "acme1", *price)[2]

@@ -23,7 +23,7 @@ from tests.client.statements.histories import random_ledger
 from tests.client.statements.projections import END_NS, project
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.statements.exports import finops_focus_export, table
+from tallystick.statements.exports import csv_files, finops_focus_export, parquet_files
 from tallystick.statements.exports.export_rows import Exported
 from tallystick_ledger.ids import TimestampNs
 
@@ -50,7 +50,7 @@ def test_parquet_export_matches_the_postings(tmp_path: Path) -> None:
             for each in accounts
             if each.account in fit
         ]
-        count = table.write_parquet(tmp_path, chosen)
+        count = parquet_files.write_parquet(tmp_path, chosen)
         wanted = {
             each.account.hex(): projection.statement(each.account, 0, END_NS).closing.balance
             for each in chosen
@@ -76,10 +76,10 @@ def test_parquet_export_matches_the_postings(tmp_path: Path) -> None:
 def test_an_amount_of_39_digits_is_refused_by_parquet_and_exact_in_csv(tmp_path: Path) -> None:
     large = replace(POSTING, amount=2**128 - 1)
     with pytest.raises(InvalidArgument, match="39 digits"):
-        table.write_parquet(tmp_path / "parquet", [exported(large)])
+        parquet_files.write_parquet(tmp_path / "parquet", [exported(large)])
     assert not list((tmp_path / "parquet").rglob("*.parquet"))
-    table.write_parquet(tmp_path / "fits", [exported(replace(POSTING, amount=10**38 - 1))])
-    assert table.write_csv(tmp_path / "postings.csv", [exported(large)]) == 1
+    parquet_files.write_parquet(tmp_path / "fits", [exported(replace(POSTING, amount=10**38 - 1))])
+    assert csv_files.write_csv(tmp_path / "postings.csv", [exported(large)]) == 1
     (row,) = csv.DictReader((tmp_path / "postings.csv").open())
     assert (int(row["amount_steps"]), int(row["posted_steps"])) == (2**128 - 1, 1 - 2**128)
 
@@ -88,15 +88,15 @@ def test_usage_is_exported_as_a_separate_table(tmp_path: Path) -> None:
     less = replace(USAGE, part=None, timestamp_ns=TimestampNs(MIDYEAR_NS - 1), quantity=-7)
     of = replace(exported(POSTING), usages=[less, USAGE])
     books, lake = tmp_path / "usage.csv", tmp_path / "lake"
-    assert table.write_usage_csv(books, [of]) == 2
+    assert csv_files.write_usage_csv(books, [of]) == 2
     first, second = csv.DictReader(books.open())
     assert (first["unit"], first["part"], int(first["quantity"])) == ("USD", "", -7)
     assert (second["part"], int(second["quantity"])) == ("0", 2**64 - 1)
     assert (second["meter"].strip(), second["tier"], second["side"]) == ("12" * 16, "", "debit")
-    table.write_parquet(lake, [of])
-    assert table.write_usage_parquet(lake, [of]) == 2
+    parquet_files.write_parquet(lake, [of])
+    assert parquet_files.write_usage_parquet(lake, [of]) == 2
     with pytest.raises(InvalidArgument, match="already exists"):
-        table.write_usage_parquet(lake, [of])
+        parquet_files.write_usage_parquet(lake, [of])
     # Reading the whole directory yields only postings. The two tables can be joined.
     assert pyarrow.dataset.dataset(lake, partitioning="hive").count_rows() == 1
     found = duckdb.execute(
@@ -110,10 +110,10 @@ def test_usage_is_exported_as_a_separate_table(tmp_path: Path) -> None:
 
 
 def test_existing_partition_is_replaced_only_with_overwrite(tmp_path: Path) -> None:
-    table.write_parquet(tmp_path, [exported(POSTING)])
+    parquet_files.write_parquet(tmp_path, [exported(POSTING)])
     with pytest.raises(InvalidArgument, match="already exists"):
-        table.write_parquet(tmp_path, [exported(POSTING)])
-    assert table.write_parquet(tmp_path, [exported(POSTING)], overwrite=True) == 1
+        parquet_files.write_parquet(tmp_path, [exported(POSTING)])
+    assert parquet_files.write_parquet(tmp_path, [exported(POSTING)], overwrite=True) == 1
 
 
 def test_missing_pyarrow_error_names_the_export_extra(
@@ -128,7 +128,7 @@ def test_missing_pyarrow_error_names_the_export_extra(
 
     monkeypatch.setattr(builtins, "__import__", without)
     with pytest.raises(ConfigurationError, match="Parquet needs pyarrow"):
-        table.write_parquet(tmp_path, [exported(POSTING)])
+        parquet_files.write_parquet(tmp_path, [exported(POSTING)])
 
 
 def test_focus_rows_are_charges_and_corrections(tmp_path: Path) -> None:

@@ -228,13 +228,12 @@ def test_kill_during_snapshot_write_keeps_previous_snapshot(tmp_path: Path) -> N
 import os, signal, sys
 from pathlib import Path
 import tallystick_node.storage.snapshots as module
-checkpoints = module.Checkpoints(Path(sys.argv[1]))
+checkpoints = module.Snapshots(Path(sys.argv[1]))
 checkpoints.write(3, b"older state" * 100)
-real = os.write
-def dying(descriptor, piece):
-    real(descriptor, bytes(piece)[: len(piece) // 2])
+def dying(descriptor):
+    os.ftruncate(descriptor, 500)
     os.kill(os.getpid(), signal.SIGKILL)
-module.os.write = dying
+os.fsync = dying
 checkpoints.write(5, b"newer state" * 100)
 """
     done = subprocess.run([sys.executable, "-c", code, str(tmp_path)], check=False)
