@@ -27,7 +27,6 @@ from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
 from tallystick.reading.reused_references import KINDS
-from tallystick.resources._cited_payment import CitedPayment
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.texts.id_resolution import Party
@@ -508,6 +507,8 @@ class Payments(Resource):
         signer: Signer | None,
         deadline_s: float | None,
     ) -> CitedPayment:
+        from tallystick.resources._cited_payment import CitedPayment  # noqa: PLC0415 - see `meter`
+
         return CitedPayment(
             self._connection,
             sequence,
