@@ -14,7 +14,7 @@ from tests.apps.gateway.top_up.stripe_events import ann, deliver, event
 from tests.client.memory_ledger import only_in_memory
 
 from tallystick import AsyncClient, ConnectionFailed
-from tallystick_gateway.store import stripe_refunds
+from tallystick_gateway.store import customers, stripe_refunds
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.store.stripe_refunds import RefundTotals
 from tallystick_gateway.top_up import TopUps, chargebacks
@@ -140,6 +140,24 @@ async def test_a_payment_that_is_credited_just_before_its_refund_is_stored_loses
     payments_of = TopUps._payments_of
     monkeypatch.setattr(TopUps, "_payments_of", missing_at_first)
     assert await bob.after(bob.refund(600)) == (45, "", [])
+
+
+async def test_different_events_may_arrive_at_once(shop, bob):
+    events = bob.refund(600), bob.dispute(cents=600), bob.dispute("won", 600), bob.refund(1_200)
+    await asyncio.gather(*(deliver(shop, each) for each in events * 2))
+    assert await bob.after(*events) == (40, "", [])
+
+
+async def test_an_unmanaged_customer_is_paused(shop, ann):
+    customer = customers.Customer(ann.hex(), shop.issuer.principal.hex(), "ann", is_managed=False)
+    with shop.database.change() as change:
+        customers.create(change, customer, 0)
+    refund = event(ann, type="charge.refunded", amount=2_050, amount_refunded=1_025)
+    for each in (event(ann), refund):
+        assert await deliver(shop, each) == (200, "credited")
+    (problem,) = chargebacks.problems(shop.database)
+    assert (problem.kind.name, problem.values["amount"]) == ("REFUND_NOT_COVERED", "10.25 USD")
+    assert customers.find(shop.database, ann.hex()).state == "paused"
 
 
 async def test_a_closed_customer_is_listed(shop, bob):
