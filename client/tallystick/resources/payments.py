@@ -55,6 +55,7 @@ from tallystick_ledger.signing.keys import SigningKey
 
 if TYPE_CHECKING:
     from tallystick.prices.usage import Usage
+    from tallystick.resources._cited_payment import CitedPayment
 
 _UNKNOWN_TIME = TimestampNs(0)
 _NO_MANDATE = MandateId(NO_ID)
@@ -506,7 +507,7 @@ class Payments(Resource):
         payer: AccountId | str | None,
         signer: Signer | None,
         deadline_s: float | None,
-    ) -> CitedPayment:
+    ) -> "CitedPayment":
         from tallystick.resources._cited_payment import CitedPayment  # noqa: PLC0415 - see `meter`
 
         return CitedPayment(
