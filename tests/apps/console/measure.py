@@ -191,7 +191,7 @@ class Hub:
 
     def time_bills(self, rounds: int) -> None:
         for arguments in [], ["customer-0"], ["--json"]:
-            command, seconds = [TALLYSTICK, "bill", "-k", "lab", *arguments], []
+            command, seconds = [TALLYSTICK, "bill", "-k", "lab", "--zone=UTC", *arguments], []
             for _ in range(rounds):
                 began = time.monotonic()
                 subprocess.run(command, cwd=self.market.home, stdout=subprocess.PIPE, check=True)
