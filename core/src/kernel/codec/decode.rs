@@ -492,8 +492,3 @@ impl State {
         }
     }
 }
-
-fn boolean(byte: u8) -> Result<bool, RowError> {
-    require(byte <= 1, "boolean field is neither 0 nor 1")?;
-    Ok(byte == 1)
-}

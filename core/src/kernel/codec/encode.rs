@@ -45,7 +45,7 @@ impl State {
             } else {
                 KeyStatus::Active
             },
-            is_confined: row.is_confined.into(),
+            is_confined: row.is_confined,
             registered_at: row.registered_at,
             until_ns: row.until_ns,
             revoked_at: row.revoked_at,
@@ -99,7 +99,7 @@ impl State {
             expires_at_ns: row.expires_at_ns,
             status: row.status,
             mode: self.mode_of(row),
-            is_taken: row.is_taken.into(),
+            is_taken: row.is_taken,
             ended_at_ns: row.ended_at_ns,
             created_at_ns: row.created_at_ns,
         };

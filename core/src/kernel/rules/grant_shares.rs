@@ -9,7 +9,7 @@ use super::effect::{Cause, Effects, Source};
 use super::input::{self, Outcome};
 use crate::format::limits::{MAX_SHARES, RATIO_UNITS};
 use crate::format::{account_flag, Id16, ZERO_ID};
-use crate::kernel::rows::pro_rata::{portion, split};
+use crate::kernel::rows::pro_rata::portion;
 use crate::kernel::rows::{
     broken, difference, sum, Account, Grant, GrantLife, Hold, Pin, Share, Shares, Slot,
 };
