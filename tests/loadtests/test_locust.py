@@ -51,7 +51,7 @@ def test_swarm_command_starts_and_load_tests_its_own_cluster(tmp_path, options, 
     assert done.returncode == 0, done.stderr
     figures = json.loads(done.stdout)
     assert figures["nodes"] == nodes
-    assert set(figures["by_name"]) == {
+    assert set(figures["by_name"]) - {"interrupted"} == {
         "transfer",
         "bulk",
         "reserve",

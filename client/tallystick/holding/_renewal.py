@@ -29,6 +29,7 @@ from tallystick.errors import (
     ConnectionFailed,
     FundsRefused,
     OutcomeUnknown,
+    RecordRefused,
     TallystickError,
     TooLate,
 )
@@ -47,9 +48,8 @@ _MIN_PAUSE_S: Final = 0.5
 _LONGEST_PAUSE_S: Final = 30.0
 # The timer looks at all holds, so it fires at most this often.
 _SWEEP_INTERVAL_S: Final = 0.05
-# A capture states a total, so a repeat is safe. Under a mandate, a late one is refused until the
-# payer has the funds.
-_PASSING: Final = (ConnectionFailed, OutcomeUnknown, TooLate, FundsRefused)
+# A capture states a total, so it is safe to repeat after any of these.
+_OUTAGES: Final = (ConnectionFailed, OutcomeUnknown, TooLate)
 _CAPTURED_LATER: Final = (
     "The usage may still be charged: while this client stays open, it repeats the capture for as "
     "long as the hold allows. Do not charge it with another hold."
@@ -129,7 +129,9 @@ class HoldRenewer:
         """
         if schedule := self._holds.get(hold):
             schedule.is_renewed = False
-        may_succeed = isinstance(error, _PASSING) or getattr(error, "retryable", False)
+        # Under a mandate, a late capture is refused until the payer has the funds.
+        passing = FundsRefused if isinstance(error, RecordRefused) else _OUTAGES
+        may_succeed = isinstance(error, passing) or getattr(error, "retryable", False)
         left_s = hold.left_s() + grace_s
         if self._is_closing or not (may_succeed and (is_unpaid or grace_s)):
             return

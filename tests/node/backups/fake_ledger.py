@@ -52,7 +52,7 @@ class FakeLedger:
 
     def rules(self, **_):
         nodes = [SimpleNamespace(role="", address=x, tree_size=self.size) for x in self.endpoints]
-        return SimpleNamespace(nodes=nodes)
+        return SimpleNamespace(version=1, nodes=nodes)
 
     def members(self, **_):
         return MembersFile(self.genesis)

@@ -227,7 +227,9 @@ def test_a_long_run_catches_up_before_it_is_reported(tmp_path, monkeypatch):
 def test_the_old_ledger_s_members_cannot_make_a_lying_node_essential(backup, restored, monkeypatch):
     ledger = SplitLedger(4, restored, restored, restored)
     nodes, ledger.configured_endpoints = ledger.rules().nodes, ledger.endpoints
-    ledger.rules = lambda **_: SimpleNamespace(nodes=nodes[1:])  # the old ledger has removed node 1
+    ledger.rules = lambda **_: SimpleNamespace(
+        version=1, nodes=nodes[1:]
+    )  # the old ledger has removed node 1
     ledger.node_history = SimpleNamespace(newest=SimpleNamespace(number=1, majority=2))
     monkeypatch.setattr("tallystick_admin.backup.sources.statuses_at", lambda *_: nodes)
     assert {*find_sources(ledger, UsedDecisions.of(backup), None).endpoints} == {"1", "2", "3"}
