@@ -377,3 +377,8 @@ def test_the_admin_api_too_refuses_another_invitees_name(at):
     file = at.file.model_copy(update={"name": "rival"})
     with pytest.raises(InvalidArgument, match="known as rival"):
         serve_providers(Path("gateway"), lambda each: each.add_provider(file))
+
+
+@pytest.mark.parametrize("period", ["daily", "monthly", "total"])
+def test_a_budget_without_a_unit_is_refused(at, period):
+    assert "unit" in at("hub", f"gateway add-customer x --managed --{period} 5", 2)
