@@ -56,6 +56,7 @@ async def start(shop: TopUpShop) -> bool:
     handler = Repairs(shop.customers, shop.top_ups.retry_pending)
     handler.on_restore = Mock()
     await handler.catch_up()
+    await handler.finish_pending()
     return handler.on_restore.called
 
 

@@ -28,6 +28,9 @@ async def test_only_a_stale_connection_is_retried(
     transports = []
 
     async def handle(request):
+        if request.method == "GET":  # the list of models leaves no connection behind
+            (response := await place.model.handle(request)).force_close()
+            return response
         await request.read()
         transports.append(request.transport)
         if len(transports) not in closed:
