@@ -89,7 +89,10 @@ async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub
         ),
     ],
 )
-async def test_failure_before_the_first_token_falls_back_at_no_charge(place, hub, fault, stream):
+async def test_failure_before_the_first_token_falls_back_at_no_charge(
+    place, hub, monkeypatch, fault, stream
+):
+    monkeypatch.setattr(limits, "STALE_CONNECTION_S", 0)  # the call reuses the list's connection
     a, b = hub.labs.values()
     vars(a.model).update(fault)
     timeout_s = 2 if "stops_at" in fault else 60
