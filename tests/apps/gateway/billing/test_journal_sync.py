@@ -27,7 +27,7 @@ async def test_only_new_lines_are_synced_and_a_failure_is_repeated(tmp_path, mon
         if len(synced) == 1:
             raise OSError(errno.EIO, "broken")
 
-    monkeypatch.setattr(os, "fdatasync", sync)
+    monkeypatch.setattr(os, "fsync", sync)
     await journal.sync()
     journal.add(HoldId(bytes(16)), OpenHold())
     with pytest.raises(JournalFull):
