@@ -167,7 +167,7 @@ OWN: Final[Panels] = {
         ),
     },
     "Proofs and reports": {
-        "history": _sdk_entry("history:app", "List an account's transaction history."),
+        "history": _sdk_entry("history.command:app", "List an account's transaction history."),
         "repeated": _sdk_entry(
             "repeated_references:app", "List payment references used more than once."
         ),

@@ -16,7 +16,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.envelope_lookup import ANYBODY, EnvelopeInfo, Presence
 from tallystick.texts.hexadecimal import digits_of, id_advice
-from tallystick_cli.commands.history import RecordWriter, entry_data
+from tallystick_cli.commands.history.command import RecordWriter, entry_data
 from tallystick_cli.support.charge_descriptions import Bills
 from tallystick_cli.support.cited_records import find_own_record
 from tallystick_cli.support.formatting import counted

@@ -1,16 +1,20 @@
 """Progress bars for long-running commands."""
 
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Final, TypeVar
+
+_T = TypeVar("_T")
+_ITEMS_PER_UPDATE: Final = 2_000
 
 
 @contextmanager
 def progress(what: str) -> Iterator[Callable[[int, int | None], None]]:
     """Shows a progress bar on a terminal and yields an `update(done, total)` callback.
 
-    `what` labels the bar, such as "copying the log". `total` may be None if unknown. The bar is
-    removed on exit.
+    `what` labels the bar, such as "copying the log". If `total` is None, the label shows `done`.
+    The bar is removed on exit.
     """
     if not sys.stderr.isatty():
         yield lambda _done, _total: None
@@ -20,4 +24,37 @@ def progress(what: str) -> Iterator[Callable[[int, int | None], None]]:
 
     with Progress(console=Console(stderr=True), transient=True) as shown:
         task = shown.add_task(what, total=None)
-        yield lambda done, total: shown.update(task, completed=done, total=total)
+
+        def update(done: int, total: int | None) -> None:
+            label = f"{what}: {done:,}" if total is None else what
+            shown.update(task, completed=done, total=total, description=label)
+
+        yield update
+
+
+class Tracker:
+    """Counts the items of long loops on a terminal. Short loops show nothing."""
+
+    def __init__(self, what: str, stack: ExitStack) -> None:
+        self._what, self._stack = what, stack
+        self._update: Callable[[int, int | None], None] | None = None
+        self._done = 0
+
+    def __call__(self, items: Iterable[_T], total: int | None = None) -> Iterator[_T]:
+        """Iterates over `items`. `total` is the number of items of all loops, if it is known."""
+        return self._counted(items, total) if sys.stderr.isatty() else iter(items)
+
+    def _counted(self, items: Iterable[_T], total: int | None) -> Iterator[_T]:
+        for item in items:
+            self._done += 1
+            if not self._done % _ITEMS_PER_UPDATE:
+                self._update = self._update or self._stack.enter_context(progress(self._what))
+                self._update(self._done, total)
+            yield item
+
+
+@contextmanager
+def tracking(what: str) -> Iterator[Tracker]:
+    """Yields a `Tracker` with the label `what`, and removes its bar on exit."""
+    with ExitStack() as stack:
+        yield Tracker(what, stack)

@@ -13,7 +13,7 @@ from tests.client.statements.projections import project
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements.statement import BREAKDOWNS
 from tallystick.texts.timestamps import LAST_NS
-from tallystick_cli.commands.history import RecordWriter
+from tallystick_cli.commands.history.command import RecordWriter
 from tallystick_cli.commands.statement.layout import StatementFormatter
 from tallystick_cli.support.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick_cli.support.record_descriptions import EFFECTS, Names

@@ -4,28 +4,28 @@ On a terminal, each line describes a record in words. Piped output has four mach
 before the description: sequence number, time, kind and result. `--raw` prints every field.
 """
 
-import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import tzinfo
-from functools import partial
 from itertools import islice
 from typing import Annotated, Any
 
 import typer
 
-from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.posting import OF_RECORDS, is_split
 from tallystick.texts.timestamps import format_instant
+from tallystick_cli.commands.history.reference_search import OPENING, ReferenceSearch
 from tallystick_cli.support.charge_descriptions import Bills
 from tallystick_cli.support.formatting import listed
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Table, print_json
 from tallystick_cli.support.posted_records import readable_record
+from tallystick_cli.support.progress import tracking
 from tallystick_cli.support.record_descriptions import (
     ESTIMATE,
     Names,
@@ -44,8 +44,7 @@ from tallystick_cli.support.session import Session
 from tallystick_ledger.codes import Code
 from tallystick_ledger.config.toml_json_parsing import did_you_mean
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.ids import AccountId, HoldId, issuance_account
-from tallystick_ledger.proofs.cross_ledger import reference_of
+from tallystick_ledger.ids import AccountId, issuance_account
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 
@@ -83,7 +82,10 @@ def history(
     ] = "",
     reference: Annotated[
         str | None,
-        typer.Option(help="List only records with this reference (a number, string or hold ID)."),
+        typer.Option(
+            help="List only records with this reference (a number, string or hold ID), and the "
+            "later records of such a hold or channel."
+        ),
     ] = None,
     since: Annotated[
         str,
@@ -109,7 +111,7 @@ def history(
     balance. With `--follow --json`, each line is one JSON object.
     """
     period = parse_period(since, until, zone)
-    matches = partial(_has_reference, None if reference is None else _reference_numbers(reference))
+    search = None if reference is None else ReferenceSearch(reference)
     if account in (book := options.book()).units and account not in book.accounts:
         account = issuance_account(book.units[account].id).hex()
     with options.session(owner=account) as opened:
@@ -132,47 +134,67 @@ def history(
                 f"`tallystick history YOUR_ACCOUNT --counterparty {account}`.",
             )
         if follow:
-            _follow_history(opened, writer, wanted, matches, as_json=options.as_json)
+            _follow_history(opened, writer, wanted, search, as_json=options.as_json)
             return
-        found = opened.client.history(
-            account_id,
-            wanted=wanted,
-            oldest_first=oldest,
-            page_size=MAX_PAGE_RECORDS if reference else min(limit + 1, MAX_PAGE_RECORDS),
-            with_conts=True,
-        )
-        records = list(islice(filter(matches, found), min(limit + 1, sys.maxsize)))
+        if search:
+            _find_origins(opened, account_id, search, wanted.since_ns, wanted.until_ns)
+        with _reading(opened, account_id, wanted, None if search else limit + 1, oldest) as found:
+            records = [
+                *islice(search.select(found) if search else found, min(limit + 1, sys.maxsize))
+            ]
         has_more = len(records) > limit
         records = records[:limit]
-        options.report(
-            {"records": [entry_data(record) for record in records], "more": has_more},
-            listed(len(records), "record", has_more=has_more, oldest=oldest),
-            table=writer.table(records),
-        )
+        summary = listed(len(records), "record", has_more=has_more, oldest=oldest)
+        if options.as_json:
+            print_json({"records": [*map(entry_data, records)], "more": has_more})
+        else:
+            options.report({}, summary, table=writer.table(records))
 
 
-def _reference_numbers(reference: str) -> set[int]:
-    """Returns a reference's number, and for a hold ID also the reference that a relayer uses."""
-    numbers = {reference_number(reference)}
-    if re.fullmatch("[0-9a-f]{32}", reference):
-        numbers.add(reference_of(HoldId(bytes.fromhex(reference))))
-    return numbers
+@contextmanager
+def _reading(
+    opened: Session,
+    account: AccountId,
+    wanted: HistoryFilter,
+    count: int | None = None,
+    is_oldest_first: bool = False,
+) -> Iterator[Iterator[HistoryRecord]]:
+    """Yields the records of a history. `count` is how many are needed, if that is known."""
+    found = opened.client.history(
+        account,
+        wanted=wanted,
+        oldest_first=is_oldest_first,
+        page_size=min(count or MAX_PAGE_RECORDS, MAX_PAGE_RECORDS),
+        with_conts=True,
+    )
+    with tracking("reading the history") as track:
+        yield track(found, count)
 
 
-def _has_reference(numbers: set[int] | None, entry: HistoryRecord) -> bool:
-    return numbers is None or getattr(readable_record(entry), "reference", None) in numbers
+def _find_origins(
+    opened: Session, account: AccountId, search: ReferenceSearch, since_ns: int, until_ns: int
+) -> None:
+    with _reading(opened, account, search.first_pass(since_ns, until_ns)) as found:
+        search.find_origins(found, since_ns)
 
 
 def _follow_history(
     opened: Session,
     writer: "RecordWriter",
     wanted: HistoryFilter,
-    matches: Callable[[HistoryRecord], bool],
+    search: ReferenceSearch | None,
     *,
     as_json: bool,
 ) -> None:
+    kinds = wanted.kinds
+    if search and kinds:  # the search must see each new hold
+        wanted = replace(wanted, kinds=(*{*kinds, *OPENING},))
+    found: Iterator[HistoryRecord]
     found = opened.client.history.watch(writer.account, wanted=wanted, with_conts=True)
-    for record in filter(matches, found):
+    if search:
+        _find_origins(opened, writer.account, search, 0, wanted.until_ns)
+        found = (each for each in search.select(found) if not kinds or each.kind in kinds)
+    for record in found:
         if as_json:
             print_json(entry_data(record))
         else:

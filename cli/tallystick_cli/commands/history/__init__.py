@@ -1,0 +1,1 @@
+"""`tallystick history`, with its helpers."""
