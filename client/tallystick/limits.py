@@ -249,7 +249,7 @@ DEFAULT_ARRIVAL_S: Final = 60.0
 DEFAULT_PATIENCE_S: Final = 600.0
 # By default, routes that keep funds on hold for longer than this are rejected.
 DEFAULT_MOST_HELD_S: Final = 7 * 86_400.0
-# The maximum size of a request log or an evidence file, which `reconcile` reads into memory.
+# The maximum size of a request log or an evidence file, which `reconcile` may keep in memory.
 MAX_RECONCILED_BYTES: Final = 1 << 30
 # The maximum size of a payout file, which is checked in memory: about a million rows.
 MAX_PAYOUT_BYTES: Final = 64 << 20

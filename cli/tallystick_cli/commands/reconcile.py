@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -11,22 +12,31 @@ import typer
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices.usage import Usage
+from tallystick.statements.commission import KINDS
+from tallystick.statements.reconciliation.commission_replay import Commission, CommissionReplay
 from tallystick.statements.reconciliation.comparison import (
     FAULTS,
     NO_COUNTS,
     Call,
-    Commission,
     Status,
-    compute_commission,
     reconcile_calls,
 )
-from tallystick.statements.reconciliation.evidence import Context, Evidence, collect, load, save
+from tallystick.statements.reconciliation.evidence import (
+    Collector,
+    Context,
+    Evidence,
+    load,
+    read_history,
+    save,
+)
+from tallystick.statements.reconciliation.period_log import PeriodLog
 from tallystick.statements.reconciliation.request_log import read_request_log
 from tallystick.texts.amounts import format_amount
 from tallystick_cli.support.formatting import counted, moment
 from tallystick_cli.support.genesis_file import read_genesis
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report, Table, json_amounts
+from tallystick_cli.support.progress import tracking
 from tallystick_cli.support.report_period import ZoneOption, parse_period
 from tallystick_cli.support.session import UnitFormat
 
@@ -76,24 +86,24 @@ def reconcile(
     if not (account or evidence):
         raise InvalidArgument("No account was specified.", advice="Add ACCOUNT or --evidence.")
     period = parse_period(since, until, zone)
-    # The log is read first, so that the ledger has the hold of each request in it.
-    requests = read_request_log(log, period.zone) if log else []
-    if evidence and genesis:
-        found = load(evidence, read_genesis(genesis), quorum)
-        if account and options.book().account(account) != found.context.account:
-            raise InvalidArgument(
-                f"{evidence} is for account {found.context.account.hex()}, not {account}."
-            )
-    else:
-        found = _fetch(options, account, save_evidence, quorum)
-    if log is None:
-        count = len(found.payments)
-        summary = f"Saved {counted(count, 'receipt')} to {save_evidence}."
-        options.report({"file": str(save_evidence), "receipts": count}, summary)
-        return
-    times = range(period.from_ns, period.to_ns)
-    calls = reconcile_calls(found, requests, times)
-    commission, gaps = compute_commission(found, period.to_ns), _gaps(calls, len(requests))
+    replay = CommissionReplay(period.to_ns)
+    with closing(PeriodLog(range(period.from_ns, period.to_ns))) as requests:
+        if log:  # first, so that the ledger has the hold of each request in it
+            with tracking("reading the log") as track:
+                requests.add(track(read_request_log(log, period.zone)))
+        if evidence and genesis:
+            found = _load(options, account, evidence, genesis, quorum)
+            for payment in found.payments:
+                replay.add(found.context, payment)
+        else:
+            found = _fetch(options, account, requests, replay, save_evidence, quorum)
+        if log is None:
+            count = len(found.payments)
+            summary = f"Saved {counted(count, 'receipt')} to {save_evidence}."
+            options.report({"file": str(save_evidence), "receipts": count}, summary)
+            return
+        calls = reconcile_calls(found, requests)
+    commission, gaps = replay.result(found.context), _gaps(calls, requests.line_count)
     report = _build_report(found, calls, commission, gaps, is_offline=bool(evidence))
     options.print(report)
     if not report.data["ok"]:
@@ -126,15 +136,44 @@ def _gaps(calls: Sequence[Call], line_count: int) -> list[str]:
     return [f"{counted(n, 'call')}: {why}{advice.get(why, '')}" for why, n in reasons.items()]
 
 
-def _fetch(options: Options, account: str, file: Path | None, quorum: int | None) -> Evidence:
+def _load(
+    options: Options, account: str, file: Path, genesis: Path, quorum: int | None
+) -> Evidence:
+    with tracking("verifying the receipts") as track:
+        found = load(file, read_genesis(genesis), quorum, track)
+    if account and options.book().account(account) != found.context.account:
+        raise InvalidArgument(
+            f"{file} is for account {found.context.account.hex()}, not {account}."
+        )
+    return found
+
+
+def _fetch(
+    options: Options,
+    account: str,
+    log: PeriodLog,
+    replay: CommissionReplay,
+    file: Path | None,
+    quorum: int | None,
+) -> Evidence:
+    """Reads the whole history, and keeps the calls that `log` needs, or all of them for `file`."""
     with options.session(owner=account) as opened:
         row = opened.client.accounts.get(opened.book.account(account))
         if row is None:
             raise LookupError(f"Account {account} not found, or not visible to this key")
         measure = opened.unit_format(row.unit) or UnitFormat("minor units", 0)
-        found = collect(opened.client, row.account, measure.symbol, measure.exponent)
+        needs_hold = None if file else log.needs
+        client = opened.client
+        collector = Collector(client, row.account, measure.symbol, measure.exponent, needs_hold)
+        with tracking("reading the history") as track:
+            for entry in track(read_history(client, row.account)):
+                collector.add(entry)
+                if entry.ok and entry.kind in KINDS:
+                    replay.add(collector.context, entry)
+        found = collector.finish()
         if file is not None:
-            save(opened.client, found, file, quorum)
+            with tracking("fetching the receipts") as track:
+                save(client, found, file, quorum, track)
     return found
 
 

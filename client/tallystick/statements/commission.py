@@ -6,7 +6,7 @@ of the account's captures and paid claims, less refunds of them, and so is round
 that collects it and the provider that checks it both use this module.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from tallystick.async_client import AsyncClient
@@ -74,7 +74,7 @@ class Totals:
             record = entry.record
             if isinstance(record, Meter) and record.payer_account == account:
                 collected += record.amount
-        return replace(self, routed=routed, collected=collected, until_ns=entry.timestamp_ns)
+        return Totals(routed, collected, entry.timestamp_ns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ class Position:
 
 def cited_by(entry: HistoryRecord) -> int:
     """Returns the sequence number of the payment that a correction refers to, or 0."""
-    record = None if entry.kind is Kind.CAPTURE else entry.record
+    record = entry.record if entry.kind in CORRECTIONS else None
     return record.cited if isinstance(record, Refund | Reprice | DisputeAnswer) else 0
 
 

@@ -49,15 +49,16 @@ class CsvTable:
         return ((line, cells) for line, row in rows if any(cells := _stripped(row)))
 
 
-def read_csv(text: str, is_header: Callable[[list[str]], bool]) -> CsvTable | None:
+def read_csv(text: str | Iterator[str], is_header: Callable[[list[str]], bool]) -> CsvTable | None:
     """Returns the table below the first row that `is_header` accepts, or None.
 
-    If several delimiters make a header of that row, the one that gives the most cells is used.
+    `text` can also be the file's lines. If several delimiters make a header of that row, the one
+    that gives the most cells is used.
 
     Raises:
         SavedTextError: The header is invalid CSV.
     """
-    lines = io.StringIO(text, newline="")
+    lines = io.StringIO(text, newline="") if isinstance(text, str) else text
     first_lines = [*islice(lines, _MAX_HEADER_LINE)]
     for skipped in range(len(first_lines)):
         if delimiter := _header_delimiter(first_lines[skipped:], is_header):

@@ -5,7 +5,9 @@ leaves either the old file or the new one, even after a power failure. Commands 
 while they modify it.
 """
 
+import codecs
 import errno
+import io
 import secrets
 import shutil
 import stat
@@ -24,6 +26,7 @@ from tallystick_proto.file_locks import holding_lock
 
 # Larger than any handwritten file.
 MAX_BYTES: Final = 16 << 20
+_BLOCK_BYTES: Final = 1 << 20
 _T = TypeVar("_T")
 
 
@@ -36,9 +39,13 @@ def read_bytes(path: Path, max_bytes: int = MAX_BYTES) -> bytes:
 def read_stream(stream: BinaryIO, max_bytes: int = MAX_BYTES) -> bytes:
     """Reads to the end of a stream. Raises `OSError` if it has more than `max_bytes`."""
     data = stream.read(max_bytes + 1)
-    if len(data) > max_bytes:
-        raise OSError(errno.EFBIG, f"the file is larger than {max_bytes:,} bytes")
+    _require_size(len(data), max_bytes)
     return data
+
+
+def _require_size(size_bytes: int, max_bytes: int) -> None:
+    if size_bytes > max_bytes:
+        raise OSError(errno.EFBIG, f"the file is larger than {max_bytes:,} bytes")
 
 
 def read_text(
@@ -55,6 +62,23 @@ def read_text(
         TallystickError: The file cannot be read or is not text. The message gives the location.
     """
     return _read(path, decode_text, max_bytes, error_type)
+
+
+def read_lines(path: Path, *, max_bytes: int, error_type: type[TallystickError]) -> Iterator[str]:
+    """Yields the lines of `read_text`, with their newlines. UTF-8 is read a block at a time."""
+    with _naming_file(path, error_type), path.open("rb") as file:
+        mark, size, line_count = b"", 0, 0
+        while block := file.read(_BLOCK_BYTES):
+            is_utf_16 = not size and block.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+            block += file.read(max_bytes) if is_utf_16 else file.readline(max_bytes)
+            _require_size(size := size + len(block), max_bytes)
+            try:
+                text = decode_text(mark + block)
+            except SavedTextError as error:
+                raise SavedTextError(error.reason, line_count + error.line, error.column) from error
+            yield from io.StringIO(text)
+            # Only the first block can have a byte-order mark of its own.
+            mark, line_count = codecs.BOM_UTF8, line_count + text.count("\n")
 
 
 def decode(data: bytes) -> str:
@@ -157,8 +181,14 @@ def locked(
 def _read(
     path: Path, parse: Callable[[bytes], _T], max_bytes: int, error_type: type[TallystickError]
 ) -> _T:
-    try:
+    with _naming_file(path, error_type):
         return parse(read_bytes(path, max_bytes))
+
+
+@contextmanager
+def _naming_file(path: Path, error_type: type[TallystickError]) -> Iterator[None]:
+    try:
+        yield
     except OSError as error:
         raise error_type(f"{path} cannot be read: {error.strerror}.") from error
     except SavedTextError as error:

@@ -44,7 +44,7 @@ async def test_every_api_is_logged_with_its_counts_and_without_text(tmp_path, mo
                 assert response.status == 200, await response.text()
                 await response.read()
         assert model.asked[0].headers["Authorization"] == f"Bearer {SECRET}"
-    requests = read_request_log(log)
+    requests = [*read_request_log(log)]
     assert [counts(each) for each in requests[:4]] == [(9, 2 + END_TOKENS[mode])] * 4
     assert [counts(each)[0] > 0 for each in requests[4:]] == [True, True]
     assert {(x.hold.hex(), x.model, x.is_owed) for x in requests} == {(HOLD, "m", True)}
@@ -98,7 +98,7 @@ async def test_a_gateway_behind_the_proxy_charges_what_is_logged(place, tmp_path
             await client.chat.completions.create(model="m-small", **CHAT)
             stream = await client.chat.completions.create(model="m-small", stream=True, **CHAT)
             assert [chunk async for chunk in stream]
-    requests = read_request_log(tmp_path / "log")
+    requests = [*read_request_log(tmp_path / "log")]
     assert len({each.hold for each in requests} - {b""}) == 2
     assert place.earned == sum(INPUT * x + OUTPUT * y for x, y in map(counts, requests)) > 0
 
@@ -119,7 +119,7 @@ async def logged(tmp_path, events, **fields):
         proxied(f"{server.make_url('/v1')}", tmp_path / "log") as x,
     ):
         await (await x.post("/v1/completions", json=fields)).read()
-    return read_request_log(tmp_path / "log")[-1]
+    return [*read_request_log(tmp_path / "log")][-1]
 
 
 ERROR, USAGE = {"error": {"message": "x"}}, {"usage": {"prompt_tokens": 7, "completion_tokens": 9}}

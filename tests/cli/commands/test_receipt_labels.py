@@ -14,7 +14,7 @@ from tallystick import Client, ConnectionFailed, Signer, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.off_ledger.quotes import make_quote
 from tallystick.resources import proofs
-from tallystick.statements.reconciliation.evidence import collect
+from tallystick.statements.reconciliation.evidence import Collector, read_history
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.labels import Bundle, Labels
@@ -89,8 +89,10 @@ def test_the_proved_unit_overrides_the_address_book(sale, verify, tmp_path):
 def test_an_open_holds_extensions_count_for_reconciliation(sale, layout):
     sale.client.holds.extend(sale.holds[0].id, 5, signer=sale.ann)
     with Client.from_profile(layout.directory, key=sale.lab) as client:
-        holds = collect(client, sale.payee, "USD", 9).context.holds
-    assert holds[sale.holds[0].id].maximum == 10**6 + 5
+        collector = Collector(client, sale.payee, "USD", 9)
+        for entry in read_history(client, sale.payee):
+            collector.add(entry)
+    assert collector.context.holds[sale.holds[0].id].maximum == 10**6 + 5
 
 
 def test_only_the_accounts_owner_gets_labels(sale):

@@ -1,6 +1,7 @@
 """`tallystick reconcile` finds what a hub did not pay."""
 
 import time
+from contextlib import closing
 
 import pytest
 from tests.cli.commands.command_line import cluster, market, run
@@ -10,6 +11,11 @@ from tests.client.statements.reconciling import RECONCILE, found, hub
 from tallystick import SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.off_ledger.quotes import make_quote
+from tallystick.statements.reconciliation import evidence
+from tallystick.statements.reconciliation.commission_replay import CommissionReplay
+from tallystick.statements.reconciliation.evidence import Collector, Context, Fee, read_history
+from tallystick.statements.reconciliation.period_log import PeriodLog
+from tallystick.statements.reconciliation.request_log import read_request_log
 from tallystick_ledger.records import CaptureSource, NameKind, Price, QuoteLine, Scope, ServedUsage
 
 __all__ = ["cluster", "hub", "market", "run"]
@@ -68,10 +74,9 @@ def test_each_difference_is_listed_with_its_price(hub, run):
     assert [call["request_id"] for call in ran.json["calls"] if call["estimated"]] == [estimate]
 
 
-def test_a_quote_prices_the_difference_and_cached_tokens_count_as_input(hub, run):
-    prices = {"input": 500, "output": 2_000}
+def quote_of(hub, prices):
     lines = [QuoteLine(hub.model, hub.meters[name], each * 10**6) for name, each in prices.items()]
-    quote = make_quote(
+    return make_quote(
         hub.provider.signer,
         hub.provider.ledger_id,
         hub.customer.signer.principal,
@@ -80,6 +85,11 @@ def test_a_quote_prices_the_difference_and_cached_tokens_count_as_input(hub, run
         cap=10**10,
         not_after_ns=time.time_ns() + 10**12,
     )
+
+
+def test_a_quote_prices_the_difference_and_cached_tokens_count_as_input(hub, run):
+    prices = {"input": 500, "output": 2_000}
+    quote = quote_of(hub, prices)
     for output in (10, 7):
         hold = hub.reserve(quote=quote)
         hub.serve(hold, cached=80)
@@ -341,3 +351,63 @@ def test_no_commission_is_due_on_money_that_was_returned_in_any_way(hub, run):
     )
     kept = 130_000 + 120_000 + price
     assert run(*RECONCILE, "--json").json["commission"]["due"] == str(kept * 2 // 100)
+
+
+def test_a_period_uses_what_earlier_periods_left(hub, run):
+    """The commission's totals, a refund's payment and a line's hold all precede the period."""
+    paid = [hub.call(), hub.call()]
+    hub.collect(280_000)
+    since = ("--since", str(time.time_ns()))
+    hub.provider.payments.refund(paid[0], 140_000)
+    hub.serve(bytes(range(16)))  # without a time or a hold, so it belongs to every period
+    hub.provider.payments.refund(hub.call(), 40_000)
+    ran = run(*RECONCILE, *since, "--json").json
+    assert [each["status"] for each in ran["calls"]] == ["unpaid", "refunded"]
+    assert (ran["earned"], ran["refunded"]) == ("140000", "40000")
+    commission = ran["commission"]
+    assert (commission["accrued"], commission["collected"]) == ("4800", "5600")
+    assert not commission["overcollections"]
+
+
+def test_only_the_calls_of_the_period_are_kept(hub):
+    _, reused = hub.call(), hub.reserve()
+    hub.serve(reused, time="2020-01-01T00:00:00Z")
+    with closing(PeriodLog(range(time.time_ns(), 2**63))) as log:
+        sequence, own = hub.call(), hub.reserve()
+        hub.serve(reused, time=time.time_ns())
+        log.add(read_request_log(hub.log))
+        collector = Collector(hub.provider, hub.account, "USD", 9, log.needs)
+        for entry in read_history(hub.provider, hub.account):
+            collector.add(entry)
+        kept = collector.finish()
+        (payment,) = kept.payments
+        assert payment.sequence == sequence
+        assert kept.context.holds.keys() == {reused, own, payment.record.hold}
+        assert [each.line for each in log.lines(kept.context.holds)] == [2, 3, 4]
+
+
+def test_a_quote_that_an_earlier_period_first_used_prices_a_call(hub, run, monkeypatch):
+    monkeypatch.setattr(evidence, "_FEW_QUOTES", 1)
+    prices = {"input": 500, "output": 2_000}
+    quote = quote_of(hub, prices)
+    for each in (quote, quote_of(hub, {"input": 1}), quote_of(hub, {"input": 2})):
+        hub.reserve(quote=each)
+    since, terms = str(time.time_ns()), quote.terms(hub.model)
+    hold = hub.customer.holds.reserve(hub.payer, hub.account, 10**8, terms=terms).id
+    hub.serve(hold)
+    hub.capture(hold, prices=prices, input=100, output=7)
+    assert found(run(*RECONCILE, "--since", since, "--json")) == {hold.hex(): ("underpaid", "6000")}
+
+
+@pytest.mark.parametrize(("collected", "excess"), [(280_000, []), (285_000, [100])])
+def test_the_first_fee_card_covers_the_payments_before_it(hub, collected, excess):
+    hub.provider.payments.refund([hub.call(), hub.call()][0], 140_000)
+    hub.collect(collected)
+    *earlier, charge = read_history(hub.provider, hub.account)
+    context, replay = Context(hub.account, "USD", 9, 0), CommissionReplay(2**63)
+    for entry in earlier:
+        replay.add(context, entry)
+    context.fees.append(Fee(charge.timestamp_ns, hub.fee_card, 20_000))
+    replay.add(context, charge)
+    result = replay.result(context)
+    assert (result.accrued, [each for _, each in result.overcollections]) == (2_800, excess)

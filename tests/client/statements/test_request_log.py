@@ -15,7 +15,7 @@ PLAIN, CACHED = "input=100,output=10", "input=20,cache_read=80,output=10"
 def read(tmp_path, text, encoding="utf-8"):
     path = tmp_path / "log"
     path.write_bytes(text.replace("HOLD", HOLD).encode(encoding))
-    return read_request_log(path)
+    return [*read_request_log(path)]
 
 
 @pytest.mark.parametrize(

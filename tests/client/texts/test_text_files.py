@@ -130,3 +130,24 @@ def test_file_lock_is_exclusive(tmp_path: Path) -> None:
         fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
     with lock.open() as other:
         fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_lines_are_the_same_wherever_a_block_ends(tmp_path, monkeypatch, encoding):
+    path = tmp_path / "log"
+    path.write_bytes("é1\r\n\ufeff元\rb\x0cc\n\nend".encode(encoding))
+    for size in range(2, 30):
+        monkeypatch.setattr(text_files, "_BLOCK_BYTES", size)
+        lines = text_files.read_lines(path, max_bytes=99, error_type=InvalidArgument)
+        assert [*lines] == ["é1\n", "\ufeff元\n", "b\x0cc\n", "\n", "end"]
+
+
+def test_a_later_block_reports_its_place_in_the_file(tmp_path, monkeypatch):
+    monkeypatch.setattr(text_files, "_BLOCK_BYTES", 2)
+    (path := tmp_path / "log").write_bytes(b"one\ntwo\nth\xffee\n")
+    with pytest.raises(InvalidArgument) as invalid:
+        [*text_files.read_lines(path, max_bytes=99, error_type=InvalidArgument)]
+    assert (invalid.value.__cause__.line, invalid.value.__cause__.column) == (3, 3)
+    with pytest.raises(InvalidArgument) as long:
+        [*text_files.read_lines(path, max_bytes=7, error_type=InvalidArgument)]
+    assert long.value.__cause__.errno == errno.EFBIG

@@ -12,28 +12,24 @@ with a lower bound.
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
 from tallystick.prices.meters import BY_LABEL, SAME_AS, Group, Meter
 from tallystick.prices.usage import Usage
-from tallystick.reading.whole_calls import HOLD_PAYMENTS, whole_calls
-from tallystick.statements.commission import Totals, cited_by
+from tallystick.reading.whole_calls import whole_calls
 from tallystick.statements.reconciliation.evidence import Context, Evidence, Hold, PriceLine
+from tallystick.statements.reconciliation.period_log import PeriodLog
 from tallystick.statements.reconciliation.request_log import Request, tokens
 from tallystick_ledger import pricing
-from tallystick_ledger.ids import CardId, NameId
+from tallystick_ledger.ids import NameId
 from tallystick_ledger.records import Capture
-from tallystick_ledger.results import Cause
 
 _PLAIN: Final = {Group.INPUT_TOKENS: Meter.INPUT, Group.OUTPUT_TOKENS: Meter.OUTPUT}
 _MAX_CLOCK_SKEW_NS: Final = 300 * 10**9  # between the log and the ledger
 _MAX_PENDING_NS: Final = 3_600 * 10**9  # a hub captures within seconds of a response
 _MAX_COUNTING_REQUESTS: Final = 8  # of one hold, to tokenize its prompt and its output
-_TEST_ID: Final = "health-check"
-_TEST_TOKENS: Final = {Group.INPUT_TOKENS: 256, Group.OUTPUT_TOKENS: 16}  # with a chat template
-_SPARE_TESTS: Final = 100  # for outages, during which the log gets no calls
 _MAX_UNDELIVERED_EVENTS: Final = 512  # what a fast server sends while a hub waits for its usage
 _STOPS_PER_LATE_STOP: Final = 20  # a late stop needs a stream that ends within one round trip
 _REUSED: Final = "logged long after its hold was paid: a reused ID, or the wrong --zone"
@@ -133,65 +129,16 @@ class Call:
         return min(0, self.expected - (self.paid - self.refunded + self.open_claim))
 
 
-@dataclass(slots=True)
-class Commission:
-    """The hub's commission since the account was opened, in minor units.
-
-    Attributes:
-        rate: The latest rate in millionths, or None if the account has no fee card.
-        accrued: The commission on all captures and paid claims, less refunds.
-        collected: What the hub has charged.
-        overcollections: For each charge that took `collected` above the highest `accrued` until
-            then, its sequence number and the excess.
-    """
-
-    rate: int | None = None
-    accrued: int = 0
-    collected: int = 0
-    overcollections: list[tuple[int, int]] = field(default_factory=list)
-
-
-def compute_commission(evidence: Evidence, until_ns: int) -> Commission:
-    """Replays the commission. Each fee card has its own running total, of the payments from its
-    mandate until the next card's. The first card also covers earlier payments.
-    """
-    context, result, highest = evidence.context, Commission(), 0
-    if not context.fees:
-        return result
-    rates = {fee.card: fee.rate for fee in context.fees}
-    totals = dict.fromkeys(rates, Totals())
-    captures = {entry.sequence for entry in evidence.payments if entry.kind in HOLD_PAYMENTS}
-
-    def card_at(at_ns: int) -> CardId:
-        begun = (fee for fee in reversed(context.fees) if fee.since_ns <= at_ns)
-        return next(begun, context.fees[0]).card
-
-    for entry in evidence.payments:
-        if entry.timestamp_ns >= until_ns:
-            break
-        charged = (each.card for each in entry.effects if each.cause is Cause.METER)
-        card = next((each for each in charged if each in rates), card_at(entry.timestamp_ns))
-        cites_capture = cited_by(entry) in captures
-        totals[card] = totals[card].after(entry, context.account, card, cites_capture=cites_capture)
-        collected = sum(each.collected for each in totals.values())
-        result.accrued = collected + sum(totals[each].due(rate) for each, rate in rates.items())
-        highest = max(highest, result.accrued)
-        if collected > max(highest, result.collected):
-            result.overcollections.append((entry.sequence, collected - highest))
-        result.collected = collected
-    result.rate = rates[card_at(until_ns)]
-    return result
-
-
-def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -> list[Call]:
-    """Compares the calls and log lines of a period in Unix nanoseconds, in `Status` order."""
-    context, paid = evidence.context, _paid_calls(evidence)
+def reconcile_calls(evidence: Evidence, log: PeriodLog) -> list[Call]:
+    """Compares the calls and log lines of the log's period, in `Status` order."""
+    context, paid, period = evidence.context, _paid_calls(evidence), log.period
     by_hold: dict[bytes, list[Request]] = defaultdict(list)
     calls = []
-    for request in _with_free_tests(log):
-        if request.hold in context.holds or request.hold in paid:
+    holds = context.holds.keys() | paid.keys()
+    for request in log.lines(holds):
+        if request.hold in holds:
             by_hold[request.hold].append(request)
-        elif request.time_ns is None or request.time_ns in period:
+        else:
             calls.append(_unmatched_call(request, context))
     for hold_id in dict.fromkeys((*by_hold, *paid)):
         call, paid_ns = paid.get(hold_id) or (Call(hold_id), 0)
@@ -206,21 +153,6 @@ def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -
     _accept_late_stops(calls)
     order = list(Status)
     return sorted(calls, key=lambda call: order.index(call.status))
-
-
-def _with_free_tests(log: Sequence[Request]) -> list[Request]:
-    """Marks a hub's short test calls as free. Most follow a call, which bounds their number."""
-    tests = [index for index, each in enumerate(log) if each.is_owed and _is_short_test(each)]
-    free = {*tests[: _SPARE_TESTS + sum(bool(each.hold) for each in log)]}
-    return [replace(x, is_owed=False) if index in free else x for index, x in enumerate(log)]
-
-
-def _is_short_test(request: Request) -> bool:
-    if request.hold or _TEST_ID not in request.request_id:
-        return False
-    if request.usage is None:
-        return not request.events
-    return all(tokens(request.usage, group) <= limit for group, limit in _TEST_TOKENS.items())
 
 
 def _time_ns(request: Request, hold: Hold) -> int:

@@ -5,7 +5,7 @@ Its `context` is not signed: prices and names are outside the account's history,
 can prove that a hold is still open. Nor can the file prove that it contains every payment.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, fields
 from pathlib import Path
@@ -19,6 +19,7 @@ from tallystick.environment import MACHINE
 from tallystick.errors import InvalidArgument, ProtocolError, TallystickError
 from tallystick.prices.limits import MAX_UNIT_EXPONENT
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.reading.price_comparison import ListedCard
 from tallystick.statements import commission
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import LAST_NS
@@ -29,11 +30,27 @@ from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, NameId, SequenceNumber
 from tallystick_ledger.limits import RECORD_BYTES
 from tallystick_ledger.proofs.receipts import SignedReceipt
-from tallystick_ledger.records import Capture, Extend, Kind, Mandate, Meter, Reserve
+from tallystick_ledger.records import Capture, Extend, Kind, Mandate, Meter, PayClaim, Reserve
+from tallystick_ledger.records.pricing_terms import TERMS_CONTS
+from tallystick_ledger.records.quote import SignedQuote
 from tallystick_ledger.results import Cause
 
 FORMAT: Final = "tallystick/evidence/v1"
-_READ: Final = frozenset({*commission.KINDS, Kind.RESERVE, Kind.EXTEND, Kind.MANDATE})
+# Where records name their hold and their parties. A claim has the ID of its hold.
+_HOLD: Final[dict[int | None, slice]] = {
+    Kind.CAPTURE: Capture.LAYOUT.slice_of("hold"),
+    Kind.EXTEND: Extend.LAYOUT.slice_of("hold"),
+    Kind.PAY_CLAIM: PayClaim.LAYOUT.slice_of("claim"),
+}
+_PAYER: Final[dict[int | None, slice]] = {
+    each.KIND: each.LAYOUT.slice_of("payer_account") for each in (Mandate, Meter)
+}
+_PAYEE: Final = Reserve.LAYOUT.slice_of("payee_account")
+_ENDINGS: Final[dict[Cause, Literal["released", "expired"]]] = {
+    Cause.RELEASE: "released",
+    Cause.EXPIRY: "expired",
+}
+_FEW_QUOTES: Final = 100  # below this number, expired quotes are not worth looking for
 
 _FROM_HEX: Final = BeforeValidator(lambda text: bytes.fromhex(str(text)))
 _TO_HEX: Final = PlainSerializer(bytes.hex, return_type=str)
@@ -130,65 +147,124 @@ class _EvidenceFile(BaseModel):
     receipts: list[str]
 
 
-def collect(client: Client, account: AccountId, symbol: str, exponent: int) -> Evidence:
-    """Reads an account's whole history, and the rate cards and names that it refers to."""
-    context = Context(account, symbol, exponent, MACHINE.now_ns(), has_claims=True)
-    payments = []
-    fee_cards: list[tuple[int, CardId]] = []
-    for entry in client.history(
+def read_history(client: Client, account: AccountId) -> Iterator[HistoryRecord]:
+    """Returns the records for a `Collector`."""
+    return client.history(
         account,
         wanted=HistoryFilter(outcome=Outcome.EXECUTED),
         oldest_first=True,
         page_size=limits.MAX_PAGE_RECORDS,
         with_conts=True,
-    ):
-        record = entry.record if entry.ok and entry.kind in _READ else None
-        _track_holds(context, entry, record)
-        if (
-            isinstance(record, Mandate | Meter)
-            and record.payer_account == account
-            # A charge is the first to name a fee card if its mandate allows any card.
-            and (isinstance(record, Mandate) or all(card != record.card for _, card in fee_cards))
-        ):
-            fee_cards.append((entry.timestamp_ns, record.card))
-        if record is not None and entry.kind in commission.KINDS:
-            payments.append(entry)
-    wanted = {hold.card for hold in context.holds.values()} | {card for _, card in fee_cards}
-    rates = {}
-    for card in wanted - context.prices.keys() - {CardId(NO_ID)}:
-        if listed := client.cards.read(card):
-            context.prices[card] = _prices(listed.lines, listed.row.length_meters)
-            rates[card] = commission.fee_rate(listed)
-    context.fees = [
-        Fee(at_ns, card, rate) for at_ns, card in fee_cards if (rate := rates.get(card)) is not None
-    ]
-    lines = [line for prices in context.prices.values() for line in prices.lines]
-    names = {name for line in lines for name in (line.meter, line.model)}
-    names |= {hold.model for hold in context.holds.values()}
-    for entry in payments:
-        if isinstance(record := entry.record, Capture) and record.usage:
-            names.update(meter for meter, _ in record.usage.lines)
-    found = client.names.get(sorted(names - {_NO_NAME}))
-    context.names = {name: registered.text for name, registered in found.items()}
-    return Evidence(context, payments)
+    )
 
 
-def _track_holds(context: Context, entry: HistoryRecord, record: object) -> None:
-    for effect in entry.effects:
-        if effect.cause in {Cause.RELEASE, Cause.EXPIRY} and effect.origin in context.holds:
-            is_expiry = effect.cause is Cause.EXPIRY
-            context.holds[effect.origin].state = "expired" if is_expiry else "released"
-    if isinstance(record, Capture) and record.final and record.hold in context.holds:
-        context.holds[record.hold].state = "captured"
-    if isinstance(record, Extend) and (extended := context.holds.get(record.hold)):
-        extended.maximum = (extended.maximum or 0) + record.additional
-    if isinstance(record, Reserve) and record.payee_account == context.account:
-        hold = context.holds[entry.made] = Hold(entry.timestamp_ns, maximum=record.maximum)
+class Collector:
+    """Builds the evidence from an account's executed records, oldest first.
+
+    Only the records that it keeps are decoded.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        account: AccountId,
+        symbol: str,
+        exponent: int,
+        needs_hold: Callable[[bytes, int], bool] | None = None,
+    ) -> None:
+        """`needs_hold` gets each hold's ID and time, and selects the calls to keep. Without it, the
+        evidence has all holds and payments.
+        """
+        self.context: Final = Context(account, symbol, exponent, MACHINE.now_ns(), has_claims=True)
+        self._client, self._needs_hold = client, needs_hold
+        self._payments: dict[int, HistoryRecord] = {}
+        self._rates: dict[CardId, int | None] = {}  # of the cards that the account pays by
+        self._quotes: dict[CardId, SignedQuote] = {}
+        self._max_quotes = _FEW_QUOTES
+
+    def add(self, entry: HistoryRecord) -> None:
+        context, kind = self.context, entry.kind
+        for effect in entry.effects:
+            if effect.origin in context.holds and effect.cause in _ENDINGS:
+                context.holds[effect.origin].state = _ENDINGS[effect.cause]
+        if not entry.ok:
+            return
+        if kind is Kind.RESERVE and entry.data[_PAYEE] == context.account:
+            self._add_hold(entry)
+        elif kind in _HOLD and (hold := context.holds.get(entry.data[_HOLD[kind]])):
+            record = entry.record
+            if isinstance(record, Capture) and record.final:
+                hold.state = "captured"
+            if isinstance(record, Extend):
+                hold.maximum = (hold.maximum or 0) + record.additional
+        elif kind in _PAYER and entry.data[_PAYER[kind]] == context.account:
+            self._add_fee(entry)
+        if kind in commission.KINDS and self._needs_payment(entry):
+            self._payments[entry.sequence] = entry
+
+    def _needs_payment(self, entry: HistoryRecord) -> bool:
+        if self._needs_hold is None:
+            return True
+        if place := _HOLD.get(entry.kind):
+            return entry.data[place] in self.context.holds
+        return commission.cited_by(entry) in self._payments
+
+    def _add_hold(self, entry: HistoryRecord) -> None:
+        is_needed = self._needs_hold is None or self._needs_hold(entry.made, entry.timestamp_ns)
+        has_quote = len(entry.conts) > TERMS_CONTS * RECORD_BYTES
+        if not (is_needed or has_quote) or not isinstance(record := entry.record, Reserve):
+            return
+        if record.terms and record.quote:
+            self._add_quote(record.terms.priced_by, record.quote, entry.timestamp_ns)
+        if not is_needed:
+            return
+        hold = self.context.holds[entry.made] = Hold(entry.timestamp_ns, maximum=record.maximum)
         if terms := record.terms:
             hold.card, hold.model = terms.priced_by, terms.model
             hold.tier, hold.region = (*terms.tiers, _NO_NAME)[0], (*terms.regions, _NO_NAME)[0]
-        if record.quote is not None and hold.card not in context.prices:
-            context.prices[hold.card] = _prices(record.quote.lines, ())
+        if hold.card in self._quotes and hold.card not in self.context.prices:
+            self.context.prices[hold.card] = _prices(self._quotes[hold.card].lines, ())
+
+    def _add_quote(self, card: CardId, quote: SignedQuote, now_ns: int) -> None:
+        """Keeps a quote while holds can use it, because only its first use has its prices."""
+        if len(self._quotes) >= self._max_quotes:
+            self._quotes = {x: y for x, y in self._quotes.items() if y.not_after_ns >= now_ns}
+            self._max_quotes = _FEW_QUOTES + 2 * len(self._quotes)
+        self._quotes[card] = quote
+
+    def _add_fee(self, entry: HistoryRecord) -> None:
+        record = entry.record
+        if not isinstance(record, Mandate | Meter):
+            return
+        # A charge is the first to name a fee card if its mandate allows any card.
+        if record.card not in self._rates:
+            listed = self._read_card(record.card)
+            self._rates[record.card] = commission.fee_rate(listed) if listed else None
+        elif isinstance(record, Meter):
+            return
+        if (rate := self._rates[record.card]) is not None:
+            self.context.fees.append(Fee(entry.timestamp_ns, record.card, rate))
+
+    def _read_card(self, card: CardId) -> ListedCard | None:
+        listed = None if card == NO_ID else self._client.cards.read(card)
+        if listed:
+            self.context.prices[card] = _prices(listed.lines, listed.row.length_meters)
+        return listed
+
+    def finish(self) -> Evidence:
+        """Reads the rate cards and names that the kept records refer to."""
+        context, payments = self.context, [*self._payments.values()]
+        for card in {hold.card for hold in context.holds.values()} - context.prices.keys():
+            self._read_card(card)
+        lines = [line for prices in context.prices.values() for line in prices.lines]
+        names = {name for line in lines for name in (line.meter, line.model)}
+        names |= {hold.model for hold in context.holds.values()}
+        for entry in payments:
+            if isinstance(record := entry.record, Capture) and record.usage:
+                names.update(meter for meter, _ in record.usage.lines)
+        found = self._client.names.get(sorted(names - {_NO_NAME}))
+        context.names = {name: registered.text for name, registered in found.items()}
+        return Evidence(context, payments)
 
 
 def _prices(lines: Iterable[pricing.Line], length_meters: tuple[NameId, ...]) -> Prices:
@@ -197,8 +273,16 @@ def _prices(lines: Iterable[pricing.Line], length_meters: tuple[NameId, ...]) ->
     return Prices(tuple(copied), length_meters)
 
 
-def save(client: Client, evidence: Evidence, path: Path, quorum: int | None) -> None:
+def save(
+    client: Client,
+    evidence: Evidence,
+    path: Path,
+    quorum: int | None,
+    track: Callable[[Iterable[str], int], Iterable[str]],
+) -> None:
     """Fetches a signed receipt for each payment, and writes the evidence file.
+
+    `track` gets the receipts and their number, to show the progress.
 
     Raises:
         ConnectionFailed: Fewer than `quorum` nodes signed. The default is all of them.
@@ -213,7 +297,7 @@ def save(client: Client, evidence: Evidence, path: Path, quorum: int | None) -> 
         return receipt.encode()
 
     with ThreadPoolExecutor(limits.RECEIPTS_AT_ONCE) as pool:
-        receipts = list(pool.map(fetch, evidence.payments))
+        receipts = [*track(pool.map(fetch, evidence.payments), len(evidence.payments))]
     members = client.proofs.members().encode()
     file = _EvidenceFile(
         format=FORMAT, context=evidence.context, members=members, receipts=receipts
@@ -221,8 +305,15 @@ def save(client: Client, evidence: Evidence, path: Path, quorum: int | None) -> 
     write_text(path, file.model_dump_json(indent=1) + "\n", mode=0o600)
 
 
-def load(path: Path, genesis: Genesis, quorum: int | None) -> Evidence:
+def load(
+    path: Path,
+    genesis: Genesis,
+    quorum: int | None,
+    track: Callable[[Iterable[str], int], Iterable[str]],
+) -> Evidence:
     """Reads an evidence file and verifies its receipts against the genesis, offline.
+
+    `track` gets the receipts and their number, to show the progress.
 
     Raises:
         InvalidArgument: The file cannot be read.
@@ -240,7 +331,7 @@ def load(path: Path, genesis: Genesis, quorum: int | None) -> Evidence:
     part = "members"
     try:
         history = MembersFile.parse(file.members).verify(genesis)
-        for number, encoded in enumerate(file.receipts, 1):
+        for number, encoded in enumerate(track(file.receipts, len(file.receipts)), 1):
             part = f"receipt {number}"
             receipt = SignedReceipt.parse(encoded)
             history.verify(receipt).require(quorum)

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
-from functools import partial
+from functools import lru_cache, partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +19,7 @@ from tallystick.prices.errors import UsageRefused
 from tallystick.prices.meters import Group
 from tallystick.prices.usage import Usage
 from tallystick.texts.csv_tables import read_csv
-from tallystick.texts.text_files import read_text
+from tallystick.texts.text_files import read_lines
 from tallystick.texts.timestamps import parse_instant
 from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import SavedTextError
@@ -62,6 +63,7 @@ _DETAILS: Final = {
     Group.OUTPUT_TOKENS: re.compile(r"(?:reasoning|thinking)\w*': \d"),
 }
 _STATES_OUTPUT: Final = re.compile(r"'(?:completion|output)_tokens': 0")
+_ABSENT: Final = frozenset({"", "-"})
 _MAX_SHOWN: Final = 80
 
 
@@ -118,44 +120,55 @@ def tokens(usage: Usage, group: Group) -> int:
     return sum(count for meter, count in usage if meter.group is group)
 
 
-def read_request_log(path: Path, zone: tzinfo = UTC) -> list[Request]:
-    """Reads a request log, detecting its format from its content. `zone` applies to times
+def read_request_log(path: Path, zone: tzinfo = UTC) -> Iterator[Request]:
+    """Yields the requests of a log, detecting its format from its content. `zone` applies to times
     without an offset.
 
     Raises:
         InvalidArgument: The file cannot be read.
         InvalidRequestLog: A line is invalid.
     """
-    text = read_text(path, max_bytes=limits.MAX_RECONCILED_BYTES, error_type=InvalidArgument)
-    rows = {"{": _json_rows, "[": _array_rows}.get(text.lstrip()[:1], _csv_rows)
-    requests = []
-    for line, row in rows(path, text):
-        fields = {_field_name(key): value for key, value in row.items()}
-        try:
-            requests.append(_parse_request(line, fields, zone))
-        except (InvalidArgument, UsageRefused) as error:
-            raise InvalidRequestLog(path, line, error.details) from error
-        except SavedTextError as error:
-            raise InvalidRequestLog(path, line, f"invalid usage: {error.reason}") from error
-    return requests[:-1] if rows is _csv_rows and _ends_with_total(requests) else requests
+    lines = read_lines(path, max_bytes=limits.MAX_RECONCILED_BYTES, error_type=InvalidArgument)
+    start = []
+    for line in lines:
+        start.append(line)
+        if line.strip():
+            break
+    else:
+        return
+    rows = {"{": _json_rows, "[": _array_rows}.get("".join(start).lstrip()[:1], _csv_rows)
+    requests = (_request_of(path, *each, zone) for each in rows(path, chain(start, lines)))
+    yield from _without_total(requests) if rows is _csv_rows else requests
 
 
-def _ends_with_total(requests: list[Request]) -> bool:
-    """Whether the last row is a spreadsheet's total. A hub chooses the IDs, so a label alone must
-    not hide a call.
+def _request_of(path: Path, line: int, row: Mapping[str, object], zone: tzinfo) -> Request:
+    try:
+        return _parse_request(line, {_field_name(key): value for key, value in row.items()}, zone)
+    except (InvalidArgument, UsageRefused) as error:
+        raise InvalidRequestLog(path, line, error.details) from error
+    except SavedTextError as error:
+        raise InvalidRequestLog(path, line, f"invalid usage: {error.reason}") from error
+
+
+def _without_total(requests: Iterator[Request]) -> Iterator[Request]:
+    """Leaves out the last row if it is a spreadsheet's total. A hub chooses the IDs, so a label
+    alone must not hide a call.
     """
-    if not requests or requests[-1].time_ns is not None:
-        return False
-    *others, last = requests
-    is_sum = not last.usage or all(
-        tokens(last.usage, group) == sum(tokens(x.usage, group) for x in others if x.usage)
-        for group in _DETAILS
-    )
-    return is_sum and bool(_TOTAL.fullmatch(last.request_id))
+    if (last := next(requests, None)) is None:
+        return
+    sums = dict.fromkeys(_DETAILS, 0)
+    for following in requests:
+        yield last
+        for group in sums:
+            sums[group] += tokens(last.usage, group) if last.usage else 0
+        last = following
+    is_sum = not last.usage or all(tokens(last.usage, group) == sums[group] for group in sums)
+    if not (last.time_ns is None and is_sum and _TOTAL.fullmatch(last.request_id)):
+        yield last
 
 
-def _json_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
-    for number, line in enumerate(text.split("\n"), 1):
+def _json_rows(path: Path, lines: Iterator[str]) -> Iterator[tuple[int, Mapping[str, object]]]:
+    for number, line in enumerate(lines, 1):
         try:
             row = parse_json(line) if line.strip() else {}
         except SavedTextError as error:
@@ -166,8 +179,9 @@ def _json_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object
             yield number, row
 
 
-def _array_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
+def _array_rows(path: Path, lines: Iterator[str]) -> Iterator[tuple[int, Mapping[str, object]]]:
     """Yields each object of a JSON array, with the line on which it starts."""
+    text = "".join(lines)
     try:
         rows = parse_json(text)
     except SavedTextError as error:
@@ -183,11 +197,9 @@ def _array_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, objec
         yield line, row
 
 
-def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
-    if not text.strip():
-        return
+def _csv_rows(path: Path, lines: Iterator[str]) -> Iterator[tuple[int, Mapping[str, object]]]:
     try:
-        table = read_csv(text, lambda cells: any(_field_name(each) in _ID for each in cells))
+        table = read_csv(lines, lambda cells: any(_field_name(each) in _ID for each in cells))
         if table is None:
             raise InvalidRequestLog(path, 1, "the header has no request_id column")
         for line, row in table.rows:
@@ -203,6 +215,7 @@ def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]
         raise InvalidRequestLog(path, error.line, error.reason) from error
 
 
+@lru_cache(1_024)
 def _field_name(key: str) -> str:
     """Normalizes a field's name, so that `X-Request-Id` and `usage.prompt_tokens` are found."""
     name = "_".join(key.lower().replace("-", " ").split())
@@ -211,8 +224,10 @@ def _field_name(key: str) -> str:
 
 def _first_present(fields: Mapping[str, object], names: tuple[str, ...]) -> str:
     """Returns the first of these fields that has a value, as text, or ""."""
-    values = (str(fields[name]).strip() for name in names if fields.get(name) is not None)
-    return next((value for value in values if value not in {"", "-"}), "")
+    for name in names:
+        if (value := fields.get(name)) is not None and (text := str(value).strip()) not in _ABSENT:
+            return text
+    return ""
 
 
 def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Request:
@@ -222,7 +237,8 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
     found = _HOLD.search(request_id.lower())
     counts = fields.get("usage") or _flat_counts(fields)
     counts = parse_json(counts) if isinstance(counts, str) else counts
-    usage = _parse_usage(_unquoted(counts)) if counts else None
+    unquoted = _unquoted(counts)
+    usage = _parse_usage(unquoted) if counts else None
     output, events = tokens(usage or Usage({}), Group.OUTPUT_TOKENS), _count(fields, "events") or 0
     is_short = output <= 1 and events <= (_MAX_PROBE_EVENTS if usage else 0)
     is_short |= _first_present(fields, ("max_tokens",)) == "1"  # even if the server ignored it
@@ -230,7 +246,7 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
     is_interrupted = bool(_FAILED.match(_first_present(fields, _STATUS)))
     has_failed = is_interrupted and not (output or events)
     is_free = not usage and bool(_FREE.match(_first_present(fields, _PATH)))
-    stated = repr(_unquoted(counts))
+    stated = repr(unquoted)
     return Request(
         line,
         request_id[:_MAX_SHOWN],
@@ -260,14 +276,15 @@ def _parse_time(text: str, zone: tzinfo) -> int:
 
 
 def _count(fields: Mapping[str, object], *names: str) -> int | None:
-    text = _first_present(fields, names)
+    if not (text := _first_present(fields, names)):
+        return None
     found = _COUNT.fullmatch(" ".join(text.split()))
-    if text and found is None:
+    if found is None:
         name = next(name for name in names if _first_present(fields, (name,)))
         raise InvalidArgument(
             f"{name} is {text[:_MAX_SHOWN]!r}. Expected a whole number, such as 12000"
         )
-    return int(re.sub(r"\D", "", found[1] or found[2])) if found else None
+    return int(re.sub(r"\D", "", found[1] or found[2]))
 
 
 def _unquoted(counts: object, depth: int = 2) -> object:

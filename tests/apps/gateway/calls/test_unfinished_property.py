@@ -1,7 +1,7 @@
 """A seeded property of unfinished calls, for the customer, the seller and a hub."""
 
 import asyncio
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import replace
 
 import aiohttp
@@ -25,7 +25,8 @@ from tests.apps.gateway.waiting import until
 
 from tallystick import AsyncClient, Client, NameKind
 from tallystick.statements.reconciliation.comparison import Status, reconcile_calls
-from tallystick.statements.reconciliation.evidence import collect
+from tallystick.statements.reconciliation.evidence import Collector, read_history
+from tallystick.statements.reconciliation.period_log import PeriodLog
 from tallystick.statements.reconciliation.request_log import read_request_log
 from tallystick_gateway import Gateway, limits, log_proxy
 from tallystick_gateway.calls.pipeline import Pipeline
@@ -96,9 +97,15 @@ def selling(place, monkeypatch):
 
 def unreconciled(home, lab, log, raced):
     """Returns the calls that `reconcile` does not accept, except those with a `raced` hold."""
-    with Client.from_profile(home, key=lab.owner) as client:
-        evidence = collect(client, lab.file.account_id, "TOKEN", 3)
-    calls = reconcile_calls(evidence, read_request_log(log), range(2**63))
+    with (
+        Client.from_profile(home, key=lab.owner) as client,
+        closing(PeriodLog(range(2**63))) as requests,
+    ):
+        requests.add(read_request_log(log))
+        collector = Collector(client, lab.file.account_id, "TOKEN", 3, requests.needs)
+        for entry in read_history(client, lab.file.account_id):
+            collector.add(entry)
+        calls = reconcile_calls(collector.finish(), requests)
     assert any(call.paid for call in calls)
     accepted = Status.MATCHED, Status.STOPPED, Status.NOT_OWED
     return [call for call in calls if call.status not in accepted and call.hold.hex() not in raced]
