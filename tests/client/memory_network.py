@@ -27,6 +27,7 @@ class MemoryNetwork:
         loop = asyncio.get_running_loop()
         patch.setattr(loop, "time", lambda: self.now_s)
         patch.setattr(loop._selector, "select", self._skip)
+        patch.setattr(asyncio, "to_thread", _inline)  # time must not pass while a thread works
         patch.setattr(LoopClock, "advance_s", self._skip)
         patch.setattr(grpc.aio, "server", lambda **_: _Server(self._servers))
         patch.setattr(NodePool, "node", self._servers.__getitem__)
@@ -44,6 +45,10 @@ class MemoryNetwork:
         assert seconds is not None, "every task waits forever"
         self.now_s += seconds
         return []
+
+
+async def _inline(function, *arguments):
+    return function(*arguments)
 
 
 class _Server(SimNode):

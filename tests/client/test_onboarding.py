@@ -1,10 +1,13 @@
 """Sign-up creates exactly one account and saves its keys, even if it is interrupted."""
 
+import asyncio
 import json
 import stat
+import threading
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
@@ -16,6 +19,7 @@ from tallystick import AsyncClient, Customer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry, load_book
+from tallystick.texts.id_resolution import NamedIds
 from tallystick_ledger.records import LimitWindow
 
 
@@ -68,6 +72,37 @@ async def test_onboarding_adds_the_customer_to_the_address_book(
         with pytest.raises(errors.InvalidArgument, match="Invalid address book name"):
             await operator.principals.onboard(tmp_path / "three", "TOKEN", name="Ann Smith")
         assert not (tmp_path / "three").exists()
+        assert load_book(tmp_path) == noted
+
+
+async def test_concurrent_names_share_writes_and_keep_those_of_others(tmp_path, monkeypatch):
+    ids, unit, threads = NamedIds(tmp_path), b"u" * 16, []
+    assert not ids.book.accounts
+    other = load_book(tmp_path)
+    other.principals["taken"] = b"t" * 16
+    other.save()
+
+    def write(path, text):
+        threads.append(threading.current_thread())
+        path.write_text(text)
+
+    monkeypatch.setattr("tallystick.texts.address_book.write_text", write)
+    names = [*(f"c{number}" for number in range(200)), "c0", "taken"]
+    calls = [
+        ids.note_customer(name, Mock(principal=bytes([n]) * 16), bytes([n + 1]) * 16, unit)
+        for n, name in enumerate(names)
+    ]
+    results = await asyncio.gather(*calls, return_exceptions=True)
+    assert [type(each) for each in results[199:]] == [type(None), *[errors.InvalidArgument] * 2]
+    saved = load_book(tmp_path)
+    assert saved.principals == {"taken": b"t" * 16} | {f"c{n}": bytes([n]) * 16 for n in range(200)}
+    assert saved.accounts == {f"c{n}": AccountEntry(bytes([n + 1]) * 16) for n in range(200)}
+    assert len(threads) < 100
+    assert threading.current_thread() not in threads
+    other.principals["later"] = b"l" * 16
+    other.save()
+    assert ids.principal("later") == b"l" * 16
+    assert ids.account("c7") == bytes([8]) * 16
 
 
 async def test_a_customer_can_pay_within_its_limit(

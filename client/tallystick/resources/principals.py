@@ -4,6 +4,7 @@ shop = (await client.principals.register(key)).id
 customer = await client.principals.onboard("customers/4711", "usd", daily_limit=5_000)
 """
 
+import asyncio
 import json
 from collections.abc import Callable
 from contextlib import suppress
@@ -11,8 +12,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
-
-import tomlkit  # noqa: F401 - `onboard` writes key files, and must not import on the event loop
 
 from tallystick import limits
 from tallystick.building.draft import Draft, build, require_amount
@@ -314,7 +313,7 @@ class Principals(Resource):
         """Registers a customer with an account and a spending key, idempotently.
 
         After an error or a crash, call it again with the same directory to resume. For an existing
-        customer it only reads the files.
+        customer it only reads the files. Concurrent calls share one write of the address book.
 
         Args:
             directory: The directory for the customer's keys, created if missing. Do not build it
@@ -340,23 +339,20 @@ class Principals(Resource):
         limit = None if daily_limit is None else require_amount(daily_limit)
         operator = self._connection.signers.default if signer is None else signer
         home = _CustomerDirectory(Path(directory))
+        prepare = partial(self._prepare_envelopes, home, unit, limit, operator, principal_type)
         renewed: set[str] = set()
         while True:
-            noted = home.update_state(
-                lambda noted: self._prepare_envelopes(
-                    home, noted, unit, limit, operator, principal_type
-                )
-            )
-            principal = PrincipalId(bytes.fromhex(noted[_PRINCIPAL]))
+            noted = await asyncio.to_thread(home.update_state, prepare)
             step = next((each for each in (_REGISTER, _OPEN) if each in noted), None)
             if step is None:
-                customer = Customer.load(home.path)
+                customer = await asyncio.to_thread(Customer.load, home.path)
                 if name:
-                    self._ids.note_customer(name, customer.spender, customer.account, unit)
+                    await self._ids.note_customer(name, customer.spender, customer.account, unit)
                 return customer
             who = operator
             if step is _OPEN:
-                who = read_key_file(home.path / OWNER_FILE).signer(principal)
+                owner = await asyncio.to_thread(read_key_file, home.path / OWNER_FILE)
+                who = owner.signer(PrincipalId(bytes.fromhex(noted[_PRINCIPAL])))
             sealed = bytes.fromhex(noted[step])
             try:
                 receipt = await self._connection.submitter.submit(
@@ -364,24 +360,24 @@ class Principals(Resource):
                 )
                 receipt.require_ok()
             except TooLate:  # it changed nothing and never will
-                home.discard_step(step, sealed)
+                await asyncio.to_thread(home.discard_step, step, sealed)
                 if step in renewed:  # a fresh envelope also expired, so the local clock is wrong
                     raise
                 renewed.add(step)
             except RecordRefused:
-                home.discard_step(step, sealed)
+                await asyncio.to_thread(home.discard_step, step, sealed)
                 raise
             else:
-                home.done(step, sealed)
+                await asyncio.to_thread(home.done, step, sealed)
 
     def _prepare_envelopes(
         self,
         home: "_CustomerDirectory",
-        noted: dict[str, str],
         unit: UnitId,
         limit: int | None,
         operator: Signer,
         principal_type: PrincipalType,
+        noted: dict[str, str],
     ) -> dict[str, str]:
         """Creates the keys and signed envelopes that onboarding still lacks, so that they can be
         saved before anything is sent.

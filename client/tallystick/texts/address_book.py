@@ -11,12 +11,12 @@ changes into the current file. A name is reassigned only on explicit request, be
 redirect payments.
 """
 
-import json
 import re
 from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import dataclass, field
+from json.encoder import encode_basestring_ascii as _quoted
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.hexadecimal import digits_of, id_advice
@@ -32,6 +32,10 @@ _HEX_ID: Final = re.compile(f"[0-9a-fA-F]{{{2 * ID_BYTES}}}")
 _A: Final = {"unit": "a unit", "account": "an account", "principal": "a principal"}
 _CREATE: Final = {"unit": "new", "account": "open", "principal": "new"}
 _SECTIONS: Final = ("units", "accounts", "principals")
+# About two million names.
+_MAX_BYTES: Final = 256 << 20
+
+_Stamp: TypeAlias = tuple[int, int, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +71,15 @@ class Source(Protocol):
         """Returns the signer's principal, under the name of its key."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Stored:
+    """The file as it was last read or written. It saves parsing the same text again."""
+
+    stamp: _Stamp | None
+    text: str
+    book: "AddressBook"
+
+
 @dataclass(slots=True)
 class AddressBook:
     """A local file of names for a ledger's units, accounts and principals.
@@ -80,6 +93,12 @@ class AddressBook:
     principals: dict[str, PrincipalId] = field(default_factory=dict)
     before: "AddressBook | None" = field(default=None, repr=False, compare=False)
     source: Source | None = field(default=None, repr=False, compare=False)
+    stored: _Stored | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the file has changed since this object read or wrote it."""
+        return _stamp_of(self.path) != (self.stored.stamp if self.stored else None)
 
     @property
     def exponents(self) -> Mapping[str, int]:
@@ -148,13 +167,15 @@ class AddressBook:
         before = self.before or AddressBook(self.path)
         try:
             with locked(self.path):
-                there = load_book(self.path.parent)
+                there = self._read_again()
                 taken = [
                     *_merge(there.units, before.units, self.units, replace=replace),
                     *_merge(there.accounts, before.accounts, self.accounts, replace=replace),
                     *_merge(there.principals, before.principals, self.principals, replace=replace),
                 ]
-                write_text(self.path, there.encode())
+                text = there.encode()
+                write_text(self.path, text)
+                self.stored = _Stored(_stamp_of(self.path), text, there.copy())
         except OSError as error:
             raise ConfigurationError(f"{self.path} cannot be written: {error.strerror}.") from error
         if self.source:  # keep the units that it has supplied
@@ -168,6 +189,14 @@ class AddressBook:
                 "--replace.",
             )
 
+    def _read_again(self) -> "AddressBook":
+        if not self.path.exists():
+            return AddressBook(self.path)
+        text = read_text(self.path, max_bytes=_MAX_BYTES)
+        if self.stored and self.stored.text == text:
+            return self.stored.book.copy()
+        return _book_of(self.path, text)
+
     def save_unit(self, unit: str) -> str:
         """Saves a unit, given by symbol or ID, even if only `source` knew it. Returns its symbol.
 
@@ -176,7 +205,7 @@ class AddressBook:
         """
         if not (symbol := self.symbol(self.unit(unit))):
             raise InvalidArgument(f"Unit {unit} not found.", advice="Check the ID, and your key.")
-        if load_book(self.path.parent).units.get(symbol) != self.units[symbol]:
+        if self._read_again().units.get(symbol) != self.units[symbol]:
             (self.before or self.copy()).units.pop(symbol, None)
             self.save()
         return symbol
@@ -185,18 +214,23 @@ class AddressBook:
         return AddressBook(self.path, dict(self.units), dict(self.accounts), dict(self.principals))
 
     def encode(self) -> str:
-        content = {
-            "units": {
-                symbol: {"id": unit.id.hex(), "exponent": unit.exponent}
-                for symbol, unit in self.units.items()
-            },
-            "accounts": {
-                name: {"id": account.id.hex(), "unit": account.unit}
-                for name, account in self.accounts.items()
-            },
-            "principals": {name: value.hex() for name, value in self.principals.items()},
-        }
-        return json.dumps(content, indent=2) + "\n"
+        """Returns the file's text, with one line for each name."""
+        units = [
+            f'{_quoted(symbol)}: {{"id": "{unit.id.hex()}", "exponent": {unit.exponent}}}'
+            for symbol, unit in self.units.items()
+        ]
+        accounts = [
+            f'{_quoted(name)}: {{"id": "{account.id.hex()}", "unit": {_quoted(account.unit)}}}'
+            for name, account in self.accounts.items()
+        ]
+        principals = [f'{_quoted(name)}: "{each.hex()}"' for name, each in self.principals.items()]
+        sections = map(_encode_section, _SECTIONS, (units, accounts, principals))
+        return "{\n" + ",\n".join(sections) + "\n}\n"
+
+
+def _encode_section(name: str, entries: list[str]) -> str:
+    lines = ",\n    ".join(entries)
+    return f'  "{name}": {{\n    {lines}\n  }}' if entries else f'  "{name}": {{}}'
 
 
 def load_book(directory: Path) -> AddressBook:
@@ -215,16 +249,35 @@ def read_book(path: Path) -> AddressBook:
     Raises:
         ConfigurationError: The file is missing or corrupt.
     """
-    text = read_text(path)
+    stamp = _stamp_of(path)  # first, so that a change during the read makes the book stale
+    text = read_text(path, max_bytes=_MAX_BYTES)
+    book = _book_of(path, text)
+    book.before, book.stored = book.copy(), _Stored(stamp, text, book.copy())
+    return book
+
+
+def _book_of(path: Path, text: str) -> AddressBook:
     try:
-        book = _parse(path, text)
+        return _parse(path, text)
     except SavedTextError as error:
         raise ConfigurationError(
             f"{path} cannot be read: {error}.",
             advice="Fix or delete the file. The IDs themselves are stored on the ledger.",
         ) from error
-    book.before = book.copy()
-    return book
+
+
+def _stamp_of(path: Path) -> _Stamp | None:
+    """Returns a file's inode, modification time and size, or None if it is missing."""
+    try:
+        stat = path.stat()
+    except OSError:
+        return None
+    return stat.st_ino, stat.st_mtime_ns, stat.st_size
+
+
+def account_name_for(owner: str, symbol: str) -> str:
+    """Returns the usual name of an owner's account in a unit, such as `alice.usd`."""
+    return f"{owner}.{symbol.lower()}" if symbol else owner
 
 
 def require_unused(name: str, names: Container[str]) -> None:
@@ -265,7 +318,7 @@ def _merge(
     """
     taken = []
     for name, entry in mine.items():
-        if entry == before.get(name):
+        if entry is (old := before.get(name)) or entry == old:  # `is` is much faster
             continue
         known = there.setdefault(name, entry)
         if _describe_entry(known) != _describe_entry(entry) and not replace:

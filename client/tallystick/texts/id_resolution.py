@@ -4,12 +4,23 @@ Client methods accept IDs as bytes, hex strings or names. The address book is re
 changes, so programs and CLI commands always agree on names.
 """
 
+import asyncio
+import threading
 from collections.abc import Callable, Container, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol, TypeAlias, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry, load_book
+from tallystick.texts.address_book import (
+    FILE_NAME,
+    AccountEntry,
+    AddressBook,
+    UnitEntry,
+    account_name_for,
+    load_book,
+)
 from tallystick.texts.amounts import format_amount, parse_amount, symbols_in
 from tallystick.texts.hexadecimal import bytes_of, digits_of
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
@@ -24,7 +35,24 @@ class HasPrincipal(Protocol):
 
 
 Party: TypeAlias = PrincipalId | str | HasPrincipal
-_Stamp: TypeAlias = tuple[int, int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class _NamedCustomer:
+    name: str
+    principal: PrincipalId
+    account: AccountEntry
+
+    @property
+    def account_name(self) -> str:
+        return account_name_for(self.name, self.account.unit)
+
+    def fits(self, book: AddressBook) -> bool:
+        """Whether neither of its names means somebody else."""
+        return (
+            book.principals.get(self.name, self.principal) == self.principal
+            and book.accounts.get(self.account_name, self.account).id == self.account.id
+        )
 
 
 class NamedIds:
@@ -32,9 +60,10 @@ class NamedIds:
 
     def __init__(self, directory: Path | None) -> None:
         """Uses the address book in `directory`, or none if it is None."""
-        self._book = AddressBook(Path() if directory is None else directory)
+        self._book = AddressBook((directory or Path()) / FILE_NAME)
         self._directory = directory
-        self._stamp: _Stamp | None = None
+        self._unsaved: list[_NamedCustomer] = []
+        self._saving = threading.Lock()
         self.created_units: dict[str, UnitEntry] = {}
         self._learned: dict[str, UnitEntry] = {}
 
@@ -49,12 +78,9 @@ class NamedIds:
         Raises:
             ConfigurationError: The file is corrupt.
         """
-        if self._directory is None:
-            return self._book
-        stamp = _file_signature(self._book.path) if self._stamp else None
-        if stamp is None or stamp != self._stamp:
+        # A running save is about to supply the new file's contents.
+        if self._directory is not None and not self._saving.locked() and self._book.is_stale:
             self._book = load_book(self._directory)
-            self._stamp = _file_signature(self._book.path)
             self.learn_units({})
         return self._book
 
@@ -99,10 +125,12 @@ class NamedIds:
             return self.book.principal(principal)
         return principal if isinstance(principal, bytes) else principal.principal
 
-    def note_customer(
+    async def note_customer(
         self, name: str, customer: HasPrincipal, account: AccountId, unit: UnitId
     ) -> None:
         """Adds a customer's principal and account to the address book.
+
+        Concurrent calls share one write of the file.
 
         Raises:
             InvalidArgument: The client has no address book, or the name is already taken.
@@ -113,13 +141,32 @@ class NamedIds:
                 "Cannot save the name: a client without a profile has no address book.",
                 advice="Omit `name`.",
             )
-        book = self.book
-        symbol = book.symbol(unit)
-        book.principals[name] = customer.principal
-        book.accounts[f"{name}.{symbol.lower()}" if symbol else name] = AccountEntry(
-            account, symbol
-        )
-        book.save()
+        entry = AccountEntry(account, self.book.symbol(unit))
+        named = _NamedCustomer(name, customer.principal, entry)
+        self._unsaved.append(named)
+        await asyncio.to_thread(self._save_customers)
+        if not named.fits(self._book):
+            raise InvalidArgument(
+                f"In the address book, {name} or {named.account_name} is somebody else.",
+                advice="Call `onboard` again with the same directory and another name.",
+            )
+
+    def _save_customers(self) -> None:
+        """Saves the waiting names that are free. Other threads go on reading the old book."""
+        with self._saving:
+            batch, old = [*self._unsaved], self._book
+            if not batch:
+                return
+            book = replace(old.copy(), before=old.before, stored=old.stored)
+            for each in batch:
+                if each.fits(book):
+                    book.principals[each.name] = each.principal
+                    book.accounts[each.account_name] = each.account
+            with suppress(InvalidArgument):  # each caller checks its own names
+                book.save()
+            self._book = book
+            self.learn_units({})
+            del self._unsaved[: len(batch)]
 
     def plain(self, kind: Callable[[bytes], _Id], value: _Id | str) -> _Id:
         """Converts a hex string to an ID of type `kind`, and returns bytes unchanged.
@@ -181,12 +228,3 @@ class NamedIds:
                 advice="Add it: tallystick unit add.",
             )
         return symbol, book.units[symbol].exponent
-
-
-def _file_signature(path: Path) -> _Stamp | None:
-    """Returns a file's inode, modification time and size, or None if it is missing."""
-    try:
-        stat = path.stat()
-    except OSError:
-        return None
-    return stat.st_ino, stat.st_mtime_ns, stat.st_size
