@@ -5,6 +5,7 @@ the principal that owns the object a command acts on.
 """
 
 import re
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -118,6 +119,11 @@ class Session:
         for symbol in symbols_in(amount):
             self.load_units(with_own=symbol not in self.book.units)
             self.find_unit(symbol)
+
+    def confirm(self) -> None:
+        """Asks on a terminal whether to continue, and raises `typer.Abort` for no."""
+        if self.asks and sys.stdin.isatty() and sys.stderr.isatty():
+            typer.confirm("Continue?", abort=True, err=True)
 
     def own_accounts(self) -> list[AccountRow]:
         """Returns the signer's accounts, or none if its key cannot read accounts."""

@@ -5,11 +5,11 @@ from tests.cli.commands.payout_files import AMBIGUOUS, REFUSED, SAME_PAYOUT
 
 from tallystick import InvalidArgument
 from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry
-from tallystick_cli.commands.payout.cells import Payer
 from tallystick_cli.commands.payout.file import PayoutRow, read_payout
 from tallystick_cli.commands.payout.history import similar_keys_of
 from tallystick_cli.commands.payout.keys import similar_keys
-from tallystick_cli.support.session import UnitFormat
+from tallystick_cli.commands.payout.payer import Payer
+from tallystick_cli.support.amount_files.cells import FileUnit
 
 TILL, SHOP = b"t" * 16, b"s" * 16
 BY_THE_READER = [text for text, cause in REFUSED.items() if "USD available" not in cause]
@@ -27,7 +27,7 @@ def read(tmp_path_factory):
 
     def read_text(text):
         path.write_text(text, "utf-8", newline="")
-        return read_payout(path, Payer(TILL, UnitFormat("USD", 9), book))
+        return read_payout(path, Payer(TILL, FileUnit("USD", 9, book, "the paying account holds")))
 
     return read_text
 

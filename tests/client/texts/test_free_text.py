@@ -14,9 +14,9 @@ import pytest
 from tallystick import InvalidArgument
 from tallystick.prices import BookUnreadable, import_book
 from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry
-from tallystick_cli.commands.payout.cells import Payer
 from tallystick_cli.commands.payout.file import read_payout
-from tallystick_cli.support.session import UnitFormat
+from tallystick_cli.commands.payout.payer import Payer
+from tallystick_cli.support.amount_files.cells import FileUnit
 from tallystick_gateway.customers.member_import import read_members
 from tallystick_gateway.problems.errors import Rejected
 
@@ -91,7 +91,9 @@ def read_payments(text, folder):
         accounts={"shop": AccountEntry(b"s" * 16, "USD")},
     )
     try:
-        file = read_payout(path, Payer(b"t" * 16, UnitFormat("USD", 9), book))
+        file = read_payout(
+            path, Payer(b"t" * 16, FileUnit("USD", 9, book, "the paying account holds"))
+        )
     except InvalidArgument as error:
         raise refusal(error) from error
     if lines := file.problems | file.doubts:

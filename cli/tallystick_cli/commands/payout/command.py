@@ -4,14 +4,12 @@ Nothing is paid unless every row is valid, and no key has been used for another 
 ledger's idempotency keys, not the lookup, keep two concurrent runs from paying a row twice.
 """
 
-import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Final
@@ -24,7 +22,6 @@ from tallystick.errors import BatchInterrupted, InvalidArgument, TallystickError
 from tallystick.errors.batches import RowOutcome, RowStatus
 from tallystick.errors.key_lookups import KeyLookup
 from tallystick.texts.escaping import Exact, for_terminal
-from tallystick_cli.commands.payout.cells import Payer, quote
 from tallystick_cli.commands.payout.file import PayoutFile, PayoutRow, read_payout
 from tallystick_cli.commands.payout.history import check_history, has_paid, similar_keys_of
 from tallystick_cli.commands.payout.keys import (
@@ -34,6 +31,9 @@ from tallystick_cli.commands.payout.keys import (
     comment_mark,
     unmarked_forms,
 )
+from tallystick_cli.commands.payout.payer import Payer
+from tallystick_cli.support.amount_files.cells import FileUnit, quote
+from tallystick_cli.support.amount_files.problems import require_valid
 from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.open_debts import debt_facts
 from tallystick_cli.support.options import TransferOptions
@@ -44,7 +44,6 @@ from tallystick_ledger.records import Transfer
 
 _FIRST_CALL_ROWS: Final = 1_000
 _PARALLEL_LOOKUPS: Final = 6
-_SHOWN_PROBLEMS: Final = 20
 _MAX_ALIGNED_ROWS: Final = 200  # a longer table is printed line by line, which is much faster
 _EXIT_NOT_PAID: Final = 3
 _EXIT_UNKNOWN: Final = 4
@@ -92,7 +91,7 @@ def pay_file(options: TransferOptions, account: str, path: Path, *, dry_run: boo
             _note_unchecked_payees(payer, file, due)
         if file.notices and not options.as_json:
             typer.echo("\n".join(map(for_terminal, file.notices)), err=True)
-        _require_valid(path, file.problems)
+        require_valid(path, file.problems, "Nothing was paid.")
         window_ns, started_ns = opened.client.status().reference_window_ns, opened.client.now_ns()
         if due:
             _require_funds(opened, payer, due)
@@ -121,14 +120,7 @@ def _find_payer(opened: Session, name: str) -> Payer:
             f"This key cannot read the unit of account {name}. Nothing was paid.",
             advice="Use a key of the account's owner, with -k NAME.",
         )
-    return Payer(account, measure, opened.book, partial(_has_unit, opened))
-
-
-def _has_unit(opened: Session, symbol: str) -> bool:
-    try:
-        return opened.client.units.get(symbol) is not None
-    except InvalidArgument:
-        return False
+    return Payer(account, FileUnit.of(opened, measure, "the paying account holds"))
 
 
 def _find_uses(opened: Session, keys: Sequence[str]) -> list[list[KeyLookup]]:
@@ -273,19 +265,6 @@ def _describe(opened: Session, payer: Payer, record: object) -> str:
     return f"{payer.format(record.amount)} to {opened.book.account_name(record.credit_account)}"
 
 
-def _require_valid(path: Path, problems: Mapping[int, str]) -> None:
-    if not problems:
-        return
-    lines = [f"  Line {line}: {problem.strip()}" for line, problem in problems.items()]
-    if hidden := lines[_SHOWN_PROBLEMS:]:
-        lines[_SHOWN_PROBLEMS:] = [f"  and {len(hidden):,} more"]
-    count = counted(len(problems), "invalid row")
-    raise InvalidArgument(
-        "\n".join([f"{path} has {count}. Nothing was paid.", *lines]),
-        advice="Correct the file, and run this command again.",
-    )
-
-
 def _require_funds(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> None:
     """Raises unless the account covers all rows, so that the ledger does not pay just some."""
     account, total = opened.fetch_account(payer.account), sum(row.amount for row in due)
@@ -311,8 +290,7 @@ def _confirm(
     rows = counted(count, "row") if len(due) == count else f"{len(due)} of {count} rows"
     if not options.as_json:
         typer.echo(for_terminal(f"To pay from {name}: {rows}, {payer.format(total)}."), err=True)
-    if opened.asks and sys.stdin.isatty() and sys.stderr.isatty():
-        typer.confirm("Continue?", abort=True, err=True)
+    opened.confirm()
 
 
 def _pay(

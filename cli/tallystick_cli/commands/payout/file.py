@@ -1,7 +1,6 @@
 """Reads a payout file: a table with a key, a payee and an amount in each row.
 
-Amounts are in whole units, because a spreadsheet saves `100.00` as `100`. Whatever could be read in
-two ways is an error that names its line.
+Whatever could be read in two ways is an error that names its line.
 """
 
 import re
@@ -13,23 +12,23 @@ from typing import Final
 from tallystick import limits
 from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument
-from tallystick.texts.amounts import parse_amount
 from tallystick.texts.csv_tables import CsvTable, read_csv
 from tallystick.texts.free_text import split_remarks
 from tallystick.texts.text_files import read_text
-from tallystick_cli.commands.payout.cells import NUMBER, Payer, quote
-from tallystick_cli.commands.payout.columns import REQUIRED, find_columns, role_of
+from tallystick_cli.commands.payout.columns import HEADINGS, REQUIRED, find_columns
 from tallystick_cli.commands.payout.keys import comment_mark, key_problem
-from tallystick_cli.commands.payout.text import TextCheck
-from tallystick_cli.commands.payout.units import UnitCheck, other_unit_error
+from tallystick_cli.commands.payout.payer import Payer
+from tallystick_cli.support.amount_files.amounts import AmountReader
+from tallystick_cli.support.amount_files.cells import NUMBER, TOTAL, quote
+from tallystick_cli.support.amount_files.columns import cell_at
+from tallystick_cli.support.amount_files.problems import problem_of
+from tallystick_cli.support.amount_files.text import TextCheck
+from tallystick_cli.support.amount_files.units import UnitCheck
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId
 
-_TOTAL: Final = re.compile(r"((grand )?totals?|sum|summe|gesamt|合计|总计)?:?", re.IGNORECASE)
 _NUMBERED: Final = re.compile("#[A-Z-]*[0-9]+")
-_MAYBE_THOUSANDS: Final = re.compile(r"\D*[1-9][0-9]{0,2}\.[0-9]{3}\D*")
-_DECIMAL_POINT: Final = re.compile(r"\D*(0\.[0-9]+|[0-9,]+\.([0-9]{1,2}|[0-9]{4,}))\D*")
-_DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*,[0-9]+\D*")
+_TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +78,9 @@ def read_payout(path: Path, payer: Payer) -> PayoutFile:
     """
     text = read_text(path, max_bytes=limits.MAX_PAYOUT_BYTES, error_type=InvalidArgument)
     try:
-        table = read_csv(text, lambda cells: any(role_of(each) in REQUIRED for each in cells))
+        table = read_csv(
+            text, lambda cells: any(HEADINGS.role_of(each) in REQUIRED for each in cells)
+        )
         if table is None:
             raise _no_header_error(path, payer)
         reader = _RowReader(text, table, payer)
@@ -111,18 +112,17 @@ class _RowReader:
         self._payer, header_line = payer, table.header_line
         symbols = {payer.unit.symbol, *payer.book.units}
         self.rows, remarks = split_remarks(table, self._has_payment, symbols)
-        self._exponents = {**payer.book.exponents, payer.unit.symbol: payer.unit.exponent}
+        self._delimiter, unit = table.delimiter, payer.unit
         self._columns = find_columns(table.header, [x for _, x in self.rows], payer, header_line)
-        self._units = UnitCheck(self._columns, payer, header_line)
-        self._text = TextCheck(text, table, self._columns, payer)
+        amount, others = self._columns.amount, self._columns.others
+        self._units = UnitCheck(HEADINGS, amount, others, unit, header_line)
+        self._text = TextCheck(text, table, amount, others, unit, self._looks_like_payment)
         self._text.check_header()
         self._units.check_remarks(
             remarks, (x for x in range(len(self.rows)) if not self._is_total(x))
         )
-        amounts = self._columns.amount.cells
-        self._point_may_group = any(map(_DECIMAL_COMMA.fullmatch, amounts)) or (
-            table.delimiter != "," and not any(map(_DECIMAL_POINT.fullmatch, amounts))
-        )
+        advice = f"Write a positive amount in {unit.symbol}, such as 12.50."
+        self._amounts = AmountReader(amount.cells, table.delimiter, unit, advice)
         self._file = PayoutFile()
         self._lines_of_keys: dict[int, int] = {}
 
@@ -137,8 +137,7 @@ class _RowReader:
                     self._file.rows.append(self._payment(row))
                     first_cells[line] = cells[0].strip()
             except InvalidArgument as error:
-                is_generic = error.advice == error.default_advice
-                self._file.problems[line] = f"{error.details} {'' if is_generic else error.advice}"
+                self._file.problems[line] = problem_of(error)
         if not self._file.problems:
             self._check_totals(totals)
         self._doubt_marked_cells({each.line: each.key for each in self._file.rows})
@@ -149,6 +148,19 @@ class _RowReader:
 
     def _has_payment(self, cells: Sequence[str]) -> bool:
         return any(NUMBER.fullmatch(each) or self._payer.may_be_account(each) for each in cells)
+
+    def _looks_like_payment(self, line: str) -> bool:
+        """Whether a line would be a payment without its quotation marks and comment marks."""
+        line = line.removeprefix(comment_mark(line).partition(self._delimiter)[0])
+        cells = [each.strip() for each in line.replace('"', "").split(self._delimiter)]
+        required = self._columns.key, self._columns.payee, self._columns.amount
+        key, payee, amount = (cell_at(cells, each.index) for each in required)
+        if key and amount and self._payer.may_be_account(payee):
+            return True
+        if _TYPICAL_KEY.fullmatch(key) and len(payee.split()) == 1 and NUMBER.fullmatch(amount):
+            return True
+        has_account = any(map(self._payer.may_be_account, cells))
+        return has_account and any(map(NUMBER.fullmatch, cells)) and sum(map(bool, cells)) > 2
 
     def _doubt_marked_cells(self, cells: dict[int, str]) -> None:
         """Doubts the rows that look commented out. A mark that all cells share is no comment."""
@@ -175,7 +187,7 @@ class _RowReader:
 
     def _is_total(self, row: int) -> bool:
         key, payee = self._columns.key.cells[row], self._columns.payee.cells[row]
-        is_label = _TOTAL.fullmatch(key) and _TOTAL.fullmatch(payee)
+        is_label = TOTAL.fullmatch(key) and TOTAL.fullmatch(payee)
         return bool(is_label and self._columns.amount.cells[row]) and (
             payee not in self._payer.book.accounts
         )
@@ -224,24 +236,9 @@ class _RowReader:
             )
 
     def _amount(self, row: int) -> int:
-        text, symbol = self._columns.amount.cells[row], self._payer.unit.symbol
-        if self._point_may_group and _MAYBE_THOUSANDS.fullmatch(text):
-            raise InvalidArgument(
-                f"{quote(text)} is ambiguous: its point may separate thousands.",
-                advice="Omit thousands separators. If these are decimals, add a fourth one.",
-            )
-        try:
-            parsed = parse_amount(text, self._exponents, unit=symbol, example=symbol)
-        except InvalidArgument as error:
-            if error.advice.startswith(
-                ("Write it", "Register", "Use a positive")
-            ):  # advice for arguments
-                error.advice = f"Write a positive amount in {symbol}, such as 12.50."
-            raise
-        if parsed.symbol != symbol:
-            raise other_unit_error(parsed.symbol, self._payer)
+        amount = self._amounts.read(self._columns.amount.cells[row])
         self._units.check(row)
-        return parsed.steps
+        return amount
 
     def _account(self, payee: str) -> AccountId:
         book, symbol = self._payer.book, self._payer.unit.symbol

@@ -8,7 +8,6 @@ from tallystick import limits
 from tallystick.building.references import reference_number
 from tallystick.errors import TallystickError
 from tallystick.reading.history import HistoryFilter, Outcome, RecordPage
-from tallystick_cli.commands.payout.cells import Payer, quote
 from tallystick_cli.commands.payout.file import PayoutFile, PayoutRow
 from tallystick_cli.commands.payout.keys import (
     COMMON_SPELLINGS,
@@ -17,6 +16,8 @@ from tallystick_cli.commands.payout.keys import (
     similar_keys,
     unmarked_forms,
 )
+from tallystick_cli.commands.payout.payer import Payer
+from tallystick_cli.support.amount_files.cells import quote
 from tallystick_cli.support.formatting import moment
 from tallystick_cli.support.progress import progress
 from tallystick_cli.support.session import Session

@@ -1,26 +1,25 @@
-"""Classifies single cells of a payout file: numbers, accounts and currencies."""
+"""Classifies single cells: numbers, currencies and the labels of totals."""
 
 import re
 import unicodedata
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final
 
+from tallystick.errors import InvalidArgument
 from tallystick.statements.exports.finops_focus_export import CURRENCIES
 from tallystick.texts.amounts import format_amount
-from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.table_units import NOT_WHOLE, label_units
 from tallystick_cli.support.address_book import AddressBook
-from tallystick_cli.support.session import UnitFormat
-from tallystick_ledger.ids import AccountId
+from tallystick_cli.support.session import Session, UnitFormat
 
 NUMBER: Final = re.compile(r"([A-Z]{3,4} )?[0-9][0-9.,' ]*([A-Z]{3,4})?")
+TOTAL: Final = re.compile(r"((grand )?totals?|sum|summe|gesamt|合计|总计)?:?", re.IGNORECASE)
 
 _COINS: Final = frozenset({"BTC", "XBT", "ETH", "SOL", "XLM", "XRP", "DAI", "EURC", "PYUSD"})
 # Codes that are more often a word, a name or a country.
 _HOMONYMS: Final = frozenset({"ALL", "AMD", "BOB", "CHE", "CUP", "TOP", "XXX"})
-_ACCOUNT: Final = re.compile(r"[0-9a-fA-F]{32}|[A-Za-z][\w.-]*\.[A-Za-z]{3,4}")
 # The bytes of 元 in GBK are valid UTF-8 too, so a file with no other Chinese text reads as UTF-8.
 _MISREAD_YUAN: Final = "元".encode("gbk").decode()
 _MAX_CURRENCY_CHARACTERS: Final = 30
@@ -28,31 +27,39 @@ _SHOWN_CHARACTERS: Final = 60
 
 
 @dataclass(frozen=True, slots=True)
-class Payer:
-    """The account that pays, and the address book that names the payees.
+class FileUnit:
+    """The unit in which a file's amounts must be.
 
-    `ledger_has_unit` says whether a symbol that the address book lacks is a unit of the ledger.
+    Attributes:
+        holder: Starts the message about another unit, such as "the paying account holds".
+        ledger_has_unit: Whether a symbol that the address book lacks is a unit of the ledger.
     """
 
-    account: AccountId
-    unit: UnitFormat
+    symbol: str
+    exponent: int
     book: AddressBook
+    holder: str
     ledger_has_unit: Callable[[str], bool] = lambda _: False
 
-    def format(self, amount: int) -> str:
-        return format_amount(amount, self.unit.symbol, self.unit.exponent)
+    @classmethod
+    def of(cls, opened: Session, unit: UnitFormat, holder: str) -> "FileUnit":
+        return cls(unit.symbol, unit.exponent, opened.book, holder, partial(_has_unit, opened))
 
-    def may_be_account(self, cell: str) -> bool:
-        """Whether a cell is in the address book, or looks like an ID or like `carol.usd`."""
-        return cell in self.book.accounts or bool(
-            _ACCOUNT.fullmatch(cell) or _ACCOUNT.fullmatch(digits_of(cell))
-        )
+    def format(self, amount: int) -> str:
+        return format_amount(amount, self.symbol, self.exponent)
 
     def units_in(self, cell: str) -> frozenset[str]:
         """Returns the symbols that a cell can stand for, if it is only the name of a unit."""
-        if cell.upper() == self.unit.symbol or cell in self.book.units:
+        if cell.upper() == self.symbol or cell in self.book.units:
             return frozenset({cell.upper()})
         return currencies_in(cell)
+
+
+def _has_unit(opened: Session, symbol: str) -> bool:
+    try:
+        return opened.client.units.get(symbol) is not None
+    except InvalidArgument:
+        return False
 
 
 @lru_cache(1_000)

@@ -1,17 +1,16 @@
-"""Checks that a payout file's amounts are in the paying account's unit.
+"""Checks that a file's amounts are in the expected unit.
 
 | where a unit appears | effect |
 |---|---|
-| the amount's heading or cell, or a column `currency` | must be the account's unit, and states it |
+| the amount's heading or cell, or a column `currency` | must be that unit, and states it |
 | a title, footnote or comment | see `tallystick.texts.free_text` |
-| a column such as `unit` or `scale` | must be the account's unit, unless the row's unit is stated |
+| a column such as `unit` or `scale` | must be that unit, unless the row's unit is stated |
 | any other column | must name no other unit, unless the row's unit is stated |
 
 A `unit` after a quantity belongs to that quantity. A cell such as `cents` is always refused.
 """
 
 import re
-import unicodedata
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final
@@ -20,13 +19,10 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.amounts import symbols_in
 from tallystick.texts.free_text import Remark, find_objection
 from tallystick.texts.table_units import NOT_WHOLE, Currency, label_units
-from tallystick_cli.commands.payout.cells import Payer, quote
-from tallystick_cli.commands.payout.columns import Column, Columns
+from tallystick_cli.support.amount_files.cells import FileUnit, quote
+from tallystick_cli.support.amount_files.columns import Column, Headings
 from tallystick_ledger.errors import SavedTextError
 
-_AMOUNT_AND_REMARK: Final = re.compile(
-    r"(?:amount|金额)[\s_(\[:,/*-]*(?:in\b[\s_]*)?(.*?)[\s)\]:*]*", re.IGNORECASE
-)
 _NAME_HEADING: Final = re.compile("name$|姓名")
 # Under the heading `unit`, these are not money.
 _MEASURE: Final = re.compile(r"(?i)\b(hour|minute|second|day|month|request|call|image|[gt]b)s?$")
@@ -46,15 +42,23 @@ class UnitCheck:
         SavedTextError: The amount's heading, in line `header_line`, names another unit.
     """
 
-    def __init__(self, columns: Columns, payer: Payer, header_line: int) -> None:
-        self._payer, self._symbol, self._amount = payer, payer.unit.symbol, columns.amount
-        self._by_word = {each.word: each for each in columns.others}
-        self._heading_units = self._units_in_heading(header_line)
-        self._own = [each for each in columns.others if self._is_own_unit(each)]
-        self.ignored = [each for each in columns.others if each not in self._own]
+    def __init__(
+        self,
+        headings: Headings,
+        amount: Column,
+        others: Sequence[Column],
+        unit: FileUnit,
+        header_line: int,
+    ) -> None:
+        self._unit, self._symbol, self._amount = unit, unit.symbol, amount
+        self._plain_heading = f"{amount.role} ({unit.symbol})"
+        self._by_word = {each.word: each for each in others}
+        self._heading_units = self._units_in_heading(headings, header_line)
+        self._own = [each for each in others if self._is_own_unit(each)]
+        self.ignored = [each for each in others if each not in self._own]
         self._ledger_units = {x for each in self.ignored for x in self._ledger_units_in(each)}
         after_quantity = {each.index + 1 for each in self.ignored if each.is_quantity}
-        named = [each for each in self.ignored if each.role in {"unit", "amount"}]
+        named = [each for each in self.ignored if each.role in {"unit", self._amount.role}]
         self._unknown_units = [
             column
             for column in named
@@ -73,7 +77,7 @@ class UnitCheck:
         else:
             reason = (
                 "may give a unit, and the table states none; change the heading to "
-                f"'amount ({self._symbol})', or delete the text"
+                f"'{self._plain_heading}', or delete the text"
             )
         raise SavedTextError(f"the text {quote(remark.text)} {reason}", remark.line)
 
@@ -84,9 +88,9 @@ class UnitCheck:
             cell = column.heading if column in self._empty else column.cells[row]
             if _PLACEHOLDER.fullmatch(cell) or _NAME_HEADING.search(column.word):
                 continue
-            units = self._payer.units_in(cell)
+            units = self._unit.units_in(cell)
             if units == {*NOT_WHOLE}:
-                raise other_unit_error(cell, self._payer)
+                raise other_unit_error(cell, self._unit)
             if stated == {self._symbol} or self._symbol in units:
                 continue
             if stated and units and not stated & units:  # $ rules out CNY, but not CAD
@@ -94,10 +98,10 @@ class UnitCheck:
             is_unit = not stated and column in self._unknown_units and column.cells[row]
             if units or is_unit or cell in self._ledger_units or self._mentions(column, cell):
                 raise InvalidArgument(
-                    f"The column {quote(column.heading)} says {quote(cell)}, but the paying "
-                    f"account holds {self._symbol}.",
+                    f"The column {quote(column.heading)} says {quote(cell)}, but "
+                    f"{self._unit.holder} {self._symbol}.",
                     advice=f"Use one file for each unit. If the amounts are in {self._symbol}, "
-                    f"change their heading to: amount ({self._symbol})",
+                    f"change their heading to: {self._plain_heading}",
                 )
 
     def _mentions(self, column: Column, cell: str) -> bool:
@@ -107,15 +111,14 @@ class UnitCheck:
             for each in _currencies_in_words(cell)
         )
 
-    def _units_in_heading(self, line: int) -> frozenset[str]:
-        heading = unicodedata.normalize("NFKC", self._amount.heading)
-        match = _AMOUNT_AND_REMARK.fullmatch(heading)
-        remark = match[1] if match else heading
-        units = self._payer.units_in(remark)
+    def _units_in_heading(self, headings: Headings, line: int) -> frozenset[str]:
+        heading = self._amount.heading
+        remark = headings.remark_in(heading)
+        units = self._unit.units_in(remark)
         if remark and self._symbol not in units:
             raise SavedTextError(
                 f"the heading {heading!r} may mean another unit than {self._symbol}; give the "
-                f"amounts in {self._symbol}, under the heading 'amount ({self._symbol})'",
+                f"amounts in {self._symbol}, under the heading '{self._plain_heading}'",
                 line,
             )
         return units
@@ -131,9 +134,9 @@ class UnitCheck:
         """Returns the symbols that fit all statements of a row's unit, or none without any."""
         stated = self._heading_units
         for statement in filter(None, self._statements(row)[1:]):
-            units = self._payer.units_in(statement)
+            units = self._unit.units_in(statement)
             if self._symbol not in units:
-                raise other_unit_error(statement, self._payer)
+                raise other_unit_error(statement, self._unit)
             stated = stated & units if stated else units
         return stated
 
@@ -146,16 +149,16 @@ class UnitCheck:
 
     def _is_own_unit(self, column: Column) -> bool:
         """Whether a column is the amount's unit, and not that of a quantity such as GPU hours."""
-        if column.role in {"unit", "amount"}:
-            return any(map(self._payer.units_in, column.values))
+        if column.role in {"unit", self._amount.role}:
+            return any(map(self._unit.units_in, column.values))
         return column.role == "currency"
 
     def _ledger_units_in(self, column: Column) -> list[str]:
         symbols = [each for each in column.values if _SYMBOL.fullmatch(each)]
-        unknown = [each for each in symbols if not self._payer.units_in(each)]
+        unknown = [each for each in symbols if not self._unit.units_in(each)]
         if len(unknown) > _MAX_ASKED_SYMBOLS:
             return []
-        return [*filter(self._payer.ledger_has_unit, unknown)]
+        return [*filter(self._unit.ledger_has_unit, unknown)]
 
 
 @lru_cache(1_000)
@@ -164,8 +167,8 @@ def _currencies_in_words(cell: str) -> frozenset[Currency]:
     return frozenset() if re.search("[0-9]", cell) else label_units(cell).currencies
 
 
-def other_unit_error(unit: str, payer: Payer) -> InvalidArgument:
+def other_unit_error(found: str, expected: FileUnit) -> InvalidArgument:
     return InvalidArgument(
-        f"The amount is in {quote(unit)}, but the paying account holds {payer.unit.symbol}.",
+        f"The amount is in {quote(found)}, but {expected.holder} {expected.symbol}.",
         advice="Use one file for each unit. Rename a column that is not the amount's unit.",
     )

@@ -1,15 +1,13 @@
-"""Finds what stray quotation marks, commas and sorting have done to a payout file's text."""
+"""Finds what stray quotation marks, commas and sorting have done to a file's text."""
 
-import csv
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.csv_tables import CsvTable
-from tallystick_cli.commands.payout.cells import NUMBER, Payer, quote
-from tallystick_cli.commands.payout.columns import Column, Columns, cell_at
-from tallystick_cli.commands.payout.keys import comment_mark
+from tallystick_cli.support.amount_files.cells import FileUnit, quote
+from tallystick_cli.support.amount_files.columns import Column, cell_at
 from tallystick_ledger.errors import SavedTextError
 
 # What an unquoted comma leaves of 12,50 or 1,500.00 or 1.500,00, in the amount's cell and the next.
@@ -24,36 +22,40 @@ _LONG_INTEGER: Final = re.compile(r"[0-9]{4,}")
 _CODE_HEADING: Final = re.compile(
     "^(pin|otp|zip|plz)|(pin|post(al)?code)$|verification|phone|邮编|验证码"
 )
-_TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
 
 
 class TextCheck:
-    """Finds rows that the CSV syntax has hidden, and cells that it has split."""
+    """Finds rows that the CSV syntax has hidden, and cells that it has split.
 
-    def __init__(self, text: str, table: CsvTable, columns: Columns, payer: Payer) -> None:
-        self._lines = text.split("\n")
-        self._table, self._columns, self._payer = table, columns, payer
-        after_amount = columns.amount.index + 1
-        self._following = next((x for x in columns.others if x.index == after_amount), None)
-        self._own_numbers = (
-            _own_numbers(columns.amount, self._following) if self._following else set()
-        )
+    `others` are the columns that the file need not have. `looks_like_row` gets a line of the text.
+    """
+
+    def __init__(
+        self,
+        text: str,
+        table: CsvTable,
+        amount: Column,
+        others: Sequence[Column],
+        unit: FileUnit,
+        looks_like_row: Callable[[str], bool],
+    ) -> None:
+        self._lines, self._looks_like_row = text.split("\n"), looks_like_row
+        self._table, self._amount, self._others, self._unit = table, amount, others, unit
+        self._following = next((x for x in others if x.index == amount.index + 1), None)
+        self._own_numbers = _own_numbers(amount, self._following) if self._following else set()
         self._has_quantity = bool(self._following and self._following.is_quantity)
 
     def check_header(self) -> None:
-        """Raises `SavedTextError` if a payment is above the header, or inside a heading."""
+        """Raises `SavedTextError` if a row is above the header, or inside a heading."""
         table = self._table
         for line, title in enumerate(table.titles, 1):
-            cells = next(csv.reader([title], delimiter=table.delimiter), [])
-            key, payee, amount = self._required_cells(cells)
-            is_row = key and amount and self._payer.may_be_account(payee)
-            if is_row or self._looks_like_payment(title):
+            if self._looks_like_row(title):
                 raise SavedTextError(
                     "a row is above the header, as after sorting; move the header to the top", line
                 )
         line = table.header_line
         further_lines = self._lines[line : line + "".join(table.header).count("\n")]
-        if any(map(self._looks_like_payment, further_lines)):
+        if any(map(self._looks_like_row, further_lines)):
             raise SavedTextError(
                 "a quotation mark makes the next rows part of a heading; delete it", line
             )
@@ -61,16 +63,16 @@ class TextCheck:
     def check_joined_lines(self, line: int, cells: Sequence[str]) -> None:
         """Raises `InvalidArgument` if the row that ends in `line` hides other rows."""
         lines = self._lines_of(line, cells)
-        if len(lines) > 1 and sum(map(self._looks_like_payment, lines)) > 1:
+        if len(lines) > 1 and sum(map(self._looks_like_row, lines)) > 1:
             raise InvalidArgument(
                 f"Quotation marks join lines {line - len(lines) + 1} to {line} into one row, but "
-                "several of these lines look like payments.",
+                "several of these lines look like rows.",
                 advice="Delete the stray quotation marks, or put the cell's text on one line.",
             )
 
     def check_cell_count(self, cells: Sequence[str]) -> None:
         """Raises `InvalidArgument` if a row has a cell that no heading explains."""
-        header, after_amount = self._table.header, self._columns.amount.index + 1
+        header, after_amount = self._table.header, self._amount.index + 1
         is_split = (
             after_amount < min(len(cells), len(header))
             and not header[after_amount].strip()
@@ -84,11 +86,11 @@ class TextCheck:
 
     def split_amount(self, line: int, cells: Sequence[str]) -> str:
         """Returns a problem if the amount and the next cell may be one number, as in `12,50`."""
-        index, width = self._columns.amount.index, len(self._table.header)
+        index, width = self._amount.index, len(self._table.header)
         if self._table.delimiter != "," or len(cells) <= index + 1:
             return ""
         if self._following is None and len(cells) <= width:
-            return ""  # the next cell is the key, the payee or the payer
+            return ""  # the next cell is a required one
         amount, following = cells[index].strip(), cells[index + 1].strip()
         if not _may_be_one_number(amount, following):
             return ""
@@ -105,32 +107,15 @@ class TextCheck:
 
     def _is_quantity_with_unit(self, cells: Sequence[str]) -> bool:
         """Whether a row continues like `8,GB`. A split amount would move the number to `unit`."""
-        index = self._columns.amount.index + 2
-        has_unit = any(x.index == index and x.role == "unit" for x in self._columns.others)
+        index = self._amount.index + 2
+        has_unit = any(x.index == index and x.role == "unit" for x in self._others)
         unit = cell_at(cells, index)
         return (
-            has_unit
-            and self._has_quantity
-            and unit[:1].isalpha()
-            and not self._payer.units_in(unit)
+            has_unit and self._has_quantity and unit[:1].isalpha() and not self._unit.units_in(unit)
         )
 
     def _lines_of(self, last_line: int, cells: Sequence[str]) -> list[str]:
         return self._lines[last_line - 1 - "".join(cells).count("\n") : last_line]
-
-    def _required_cells(self, cells: Sequence[str]) -> list[str]:
-        columns = self._columns.key, self._columns.payee, self._columns.amount
-        return [cell_at(cells, each.index) for each in columns]
-
-    def _looks_like_payment(self, line: str) -> bool:
-        """Whether a line would be a payment without its quotation marks and comment marks."""
-        line = line.removeprefix(comment_mark(line).partition(self._table.delimiter)[0])
-        cells = [each.strip() for each in line.replace('"', "").split(self._table.delimiter)]
-        key, payee, amount = self._required_cells(cells)
-        if _TYPICAL_KEY.fullmatch(key) and len(payee.split()) == 1 and NUMBER.fullmatch(amount):
-            return True
-        has_account = any(map(self._payer.may_be_account, cells))
-        return has_account and any(map(NUMBER.fullmatch, cells)) and sum(map(bool, cells)) > 2
 
 
 def _may_be_one_number(amount: str, following: str) -> bool:
