@@ -251,7 +251,8 @@ DEFAULT_PATIENCE_S: Final = 600.0
 DEFAULT_MOST_HELD_S: Final = 7 * 86_400.0
 # The maximum size of a request log or an evidence file, which `reconcile` may keep in memory.
 MAX_RECONCILED_BYTES: Final = 1 << 30
-# The maximum size of a payout file, which is checked in memory: about a million rows.
+# The maximum size of a payout file or a file of customers, which is checked in memory: about a
+# million rows.
 MAX_PAYOUT_BYTES: Final = 64 << 20
 # The most rows of a payout file that are paid between two updates of the progress bar.
 PAYOUT_ROWS_PER_CALL: Final = 8_000

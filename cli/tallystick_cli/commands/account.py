@@ -9,11 +9,12 @@ import typer
 from tallystick.building.draft import build
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick.profile import find_key, find_profile
+from tallystick.texts.address_book import account_name_for
 from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.text_files import write_text
 from tallystick_cli.support.address_book import AccountEntry, ReplaceOption, require_name
 from tallystick_cli.support.formatting import counted, join_names
-from tallystick_cli.support.options import Options, receipt_data, session
+from tallystick_cli.support.options import ConfirmedOptions, Options, receipt_data, session
 from tallystick_cli.support.output import CommandFailed, Table, json_amounts, json_fields
 from tallystick_cli.support.session import Session, read_accounts
 from tallystick_cli.support.several_names import is_list, split_names
@@ -108,7 +109,7 @@ def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[
             owner = opened.client.signer.name
             if not owner or not symbol:
                 raise InvalidArgument("Missing account name.", advice="Add --name NAME.")
-            name = require_name(f"{owner}.{symbol.lower()}")
+            name = require_name(account_name_for(owner, symbol))
         if name in opened.book.accounts:
             raise InvalidArgument(f"Account {name} already exists in the address book.")
         opened.book.save()  # a read-only profile must fail before the account exists
@@ -121,6 +122,31 @@ def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[
         "unit": unit_id.hex(),
         "receipt": receipt_data(created.receipt),
     }
+
+
+@app.command("import")
+def import_accounts(
+    options: ConfirmedOptions,
+    file: Annotated[
+        Path, typer.Argument(help="CSV file with the columns id and balance. A debt is negative.")
+    ],
+    unit: Annotated[str, typer.Option(help="Unit of the balances. You must be its issuer.")],
+    overdraft: Annotated[
+        str,
+        typer.Option(
+            help="Credit limit of each new account, such as '50 USD'. It must cover the debts.",
+            metavar="AMOUNT",
+        ),
+    ] = "0",
+) -> None:
+    """Open an account of your own for each customer in a file, and issue its balance.
+
+    The accounts get names such as ID.usd. A repeat imports only new customers, and funds nobody
+    twice.
+    """
+    from tallystick_cli.commands.account_import.command import import_file  # noqa: PLC0415 - rare
+
+    import_file(options, file, unit, overdraft)
 
 
 @app.command()

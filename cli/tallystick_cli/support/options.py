@@ -59,7 +59,7 @@ KeyOption: TypeAlias = Annotated[
     ),
 ]
 _YesOption: TypeAlias = Annotated[
-    bool, typer.Option("--yes", "-y", help="Pay without asking for confirmation.")
+    bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")
 ]
 _ReferenceOption: TypeAlias = Annotated[
     str,
@@ -128,6 +128,11 @@ class Options:
     def posted(self, receipt: Receipt, did: str, **data: object) -> None:
         """Prints a `posted_report`."""
         self.print(posted_report(receipt, did, (), **data))
+
+
+@dataclass(frozen=True)
+class ConfirmedOptions(Options):
+    yes: _YesOption = False
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,1 @@
+"""`tallystick account import`: opens and funds the accounts of a file of customers."""
