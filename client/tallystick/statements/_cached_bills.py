@@ -34,13 +34,15 @@ Bills = dict[tuple[bytes, _Unit], Bill]
 class CachedBills:
     """Use it within one snapshot.
 
-    `exported` has all of the principal's accounts, and those of its grants that paid other sellers.
+    `exported` has the principal's accounts, and those of its grants that paid other sellers.
+    `unread` are its other accounts, which have sold nothing and dealt only with exported ones.
     """
 
     projection: Projection
     exported: Sequence[Exported]
     from_ns: int
     to_ns: int
+    unread: Collection[bytes] = frozenset()
 
     @cached_property
     def grants(self) -> set[AccountId]:
@@ -60,7 +62,7 @@ class CachedBills:
         return {of.account: owned[of.owner] for of in self.accounts.values()}
 
     def is_own(self, account: bytes | None) -> bool:
-        return account in self.grants or account in self.accounts
+        return account in self.grants or account in self.accounts or account in self.unread
 
     def sales(
         self,
@@ -83,7 +85,8 @@ class CachedBills:
     def purchases(self, accounts: Collection[AccountId], *, by_model: bool) -> Bills:
         """Returns what these accounts have bought, as one bill for each account.
 
-        It leaves out what the principal's grants have paid, and so also the refunds of that.
+        It leaves out what the principal's grants have paid, and so also the refunds of that. A
+        purchase from the same owner counts only as a sale.
         """
         by = [Dimension.MODEL] if by_model else []
         sums = []
@@ -91,7 +94,7 @@ class CachedBills:
             # `purchases_from` takes an invoice's keys but ignores their day, hence `date.min`.
             own = {
                 (date.min, Side.DEBIT, group.provider or b"", group.model or NO_MODEL): made
-                for group, made in self._paid(account, *by).items()
+                for group, made in self._bought(account, *by).items()
                 if classify_payer(group, self._payers) is Payer.CUSTOMER
             }
             sums.append((self.accounts[account], own))
@@ -121,7 +124,7 @@ class CachedBills:
         if side is Side.CREDIT:
             sums = self._sold(account, customers, Dimension.END_USER)
         elif customers is None or account in customers:
-            sums = self._paid(account, Dimension.END_USER)
+            sums = self._bought(account, Dimension.END_USER)
         else:
             return {}
         lines = defaultdict[tuple[bytes, bytes], list[tuple[Group, Sum]]](list)
@@ -143,6 +146,10 @@ class CachedBills:
     ) -> dict[Group, Sum]:
         selection = Selection([account], self.from_ns, self.to_ns, customers=customers)
         return _billed_sums(self.projection, selection, *by)
+
+    def _bought(self, account: AccountId, *by: Dimension) -> dict[Group, Sum]:
+        own = self.own_accounts.get(account, ())
+        return {x: made for x, made in self._paid(account, *by).items() if x.provider not in own}
 
     def _paid(self, account: AccountId, *by: Dimension) -> dict[Group, Sum]:
         """Returns an account's payments as its sellers see them, with it as the counterparty.
@@ -198,8 +205,12 @@ class CachedBills:
         states = [state for each in self.accounts if (state := self.projection.followed(each))]
         with self.projection.snapshot() as db:
             keys = {each.account: Tables(db, each.account).key for each in states}
+            in_other_units = {
+                unit: [keys[each.account] for each in states if each.unit != unit]
+                for unit in {each.unit for each in states}
+            }
             for state in states:
-                if others := [keys[each.account] for each in states if each.unit != state.unit]:
+                if others := in_other_units[state.unit]:
                     tables, period = Tables(db, state.account), (self.from_ns, self.to_ns)
                     for payer, amount in _sums.credits_beside_debits(tables, others, *period):
                         yield state.unit, payer, amount

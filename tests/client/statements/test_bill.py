@@ -1,6 +1,8 @@
 """`tallystick bill`: what each customer was charged, whoever paid it."""
 
+import sqlite3
 import time
+from contextlib import closing
 from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
@@ -8,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 from tests.cli.commands.command_line import Run, at_once, cluster, run
 
+from tallystick import Client
 from tallystick.reading.posting import Side
 from tallystick.statements._figures import Group, Payers, Sum
 from tallystick.statements.bills import NO_MODEL, _bill_of_sales, bills_from
@@ -138,3 +141,47 @@ def test_an_own_grant_without_a_known_customer_is_a_discount_under_its_own_accou
     bills = bills_from([(account, sums)], {b"known": b"alice"}, amounts.keys())
     found = {customer: (bill.discount, bill.total) for (customer, _), bill in bills.items()}
     assert found == {b"alice": (3, 0), b"first": (5, 0), b"second": (7, 0)}
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("cluster", "at_once")
+def test_a_provider_that_owns_its_customers_accounts_reads_only_those_that_trade(run, monkeypatch):
+    def ok(line):
+        ran = run(*line.split())
+        assert ran.exit_code == 0, f"{line}: {ran.err}"
+        return ran
+
+    def charge(payer, payee, dollars, seller):
+        with Client.from_profile(Path(), key="city") as client:
+            (card,) = (x for x in cards if cards[x] == seller)
+            usage = f"input={dollars}000000"
+            paid = client.payments.meter(f"{payer}.usd", payee, card=card, model="m", usage=usage)
+        return paid.sequence
+
+    Path("prices.csv").write_text("model,input,output\nm,1,5\n")
+    plain = "".join(f"c{number},50\n" for number in range(8))
+    Path("customers.csv").write_text(f"id,balance\n{plain}owes,-2\nbuys,9\nsells,0\ngets,0\n")
+    for line in (*STORY[:3], "account import customers.csv --unit USD --overdraft 5USD"):
+        ok(line)
+    publish = "card publish --from prices.csv --in 0 --json --provider"
+    cards = {ok(f"{publish} {x} -k {x}").json["cards"][0]["card"]: x for x in ("city", "bob")}
+    for number in range(4):
+        last = charge(f"c{number}", "city.usd", 40, "city")
+    ok(f"refund {last} 1 USD -k city")
+    charge("owes", "city.usd", 2, "city")
+    charge("buys", "bob.usd", 3, "bob")
+    charge("city", "sells.usd", 4, "city")
+    ok("transfer bob.usd gets.usd 1 USD")
+
+    monkeypatch.setattr("tallystick_cli.commands.bill.cache.FEW_ACCOUNTS", 2)
+    summary = ok("bill -k city").out.splitlines()[-1]
+    assert "you sold 165.00 USD and bought 3.00 USD. Not included: 1.00 USD" in summary
+    with closing(sqlite3.connect("tallystick-bills.sqlite")) as db:
+        read = {account for (account,) in db.execute("SELECT account FROM account")}
+    names = {name for name, entry in load_book(Path()).accounts.items() if entry.id in read}
+    assert names == {"city.usd", "buys.usd", "sells.usd", "gets.usd"}
+    views = "", "c3", "c7", "buys", "city", "--by-key"
+    reports = [ok(f"bill {each} -k city").out for each in views]
+    assert "you sold 39.00 USD." in reports[1]
+    monkeypatch.setattr("tallystick_cli.commands.bill.cache.FEW_ACCOUNTS", 99)
+    assert [ok(f"bill {each} -k city").out for each in views] == reports

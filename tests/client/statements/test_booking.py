@@ -236,11 +236,15 @@ def test_a_sellers_bills_tell_discounts_sponsors_and_transfers_apart(cache):
 
 def test_a_buyers_bill_leaves_out_what_grants_paid_and_got_back(cache):
     buyers = bills_for(cache, ACME, SHOP, DISCOUNT, CITY)
+    shops = {SHOP: [16, {(LAB, b""): Sum(1, 17, 1, {INPUT: 30})}]}
+    # With one owner for all, what ACME paid SHOP is only a sale.
+    assert figures(buyers.purchases(buyers.accounts, by_model=False), "total", "purchases") == shops
+    assert buyers.by_key(ACME, Side.DEBIT, None) == {}
+    acme = replace(buyers.exported[0], owner=b"a" * 16)
+    buyers = replace(buyers, exported=[acme, *buyers.exported[1:]])
     bills = buyers.purchases(buyers.accounts, by_model=False)
-    assert figures(bills, "total", "purchases") == {
-        ACME: [296, {(SHOP, b""): SALES[ACME, ACME]}],
-        SHOP: [16, {(LAB, b""): Sum(1, 17, 1, {INPUT: 30})}],
-    }
+    acmes = {ACME: [296, {(SHOP, b""): SALES[ACME, ACME]}]}
+    assert figures(bills, "total", "purchases") == acmes | shops
     assert not cache.returns_transfer(CITY, DAY.history(CITY)[-1].sequence)
 
 

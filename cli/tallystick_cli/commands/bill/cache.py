@@ -2,15 +2,27 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
 
 from tallystick.statements.internal import CachedBills
 from tallystick.statements.reports import Dimension, EntryKind, Selection, sums
+from tallystick.texts.timestamps import LAST_NS
+from tallystick_cli.commands.bill.trading_accounts import (
+    busiest_first,
+    unexplained,
+    with_open_claims,
+)
 from tallystick_cli.support.history_cache import caches_for_bills, current_projection
 from tallystick_cli.support.output import CommandFailed
 from tallystick_cli.support.report_period import Period, iter_exports, resolve_accounts
 from tallystick_cli.support.session import Session
 from tallystick_cli.support.sponsored_grants import sponsored_grants
 from tallystick_ledger.ids import AccountId
+
+# So many accounts are read without asking whether the bill needs them.
+FEW_ACCOUNTS: Final = 32
+_GROWTH: Final = 8
 
 
 @contextmanager
@@ -19,22 +31,43 @@ def current_bills(
 ) -> Iterator[tuple[CachedBills, int]]:
     """Yields the signer's bills within one snapshot, and the time before which they are complete.
 
-    The cache is first updated for the signer's own accounts. If those show that its grants have
-    paid other sellers, it is updated again with the accounts of these grants.
+    The cache is first updated for the signer's busiest accounts. It is updated again with more
+    accounts while others have dealings that it does not show, and finally with the accounts of the
+    grants that have paid other sellers.
 
     Raises:
         CommandFailed: The cache does not match the ledger.
     """
-    accounts = resolve_accounts(
-        opened, None, opened.client.signer.principal.hex(), with_grants=False
-    )
-    with _updated(opened, accounts, period, rebuild=rebuild) as (bills, log_time_ns):
-        grants = _grants_that_paid_others(opened, bills)
-        if not grants:
-            yield bills, log_time_ns
-            return
-    with _updated(opened, [*accounts, *grants], period, rebuild=rebuild) as bills_and_time:
-        yield bills_and_time
+    own = resolve_accounts(opened, None, opened.client.signer.principal.hex(), with_grants=False)
+    read, waiting = _first_accounts(opened, own)
+    complete_ns = LAST_NS
+    while True:
+        with _updated(opened, read, period, rebuild=rebuild) as (found, log_time_ns):
+            bills = replace(found, unread={*own} - {*read})
+            complete_ns = min(complete_ns, log_time_ns)
+            needed = unexplained(opened, bills, waiting) if waiting else set()
+            waiting = [each for each in waiting if each in needed]
+            grants = [] if waiting else _grants_that_paid_others(opened, bills)
+            if not (waiting or grants):
+                yield bills, complete_ns
+                return
+        if grants:
+            break
+        count = _GROWTH * len(read)
+        read, waiting = [*read, *waiting[:count]], waiting[count:]
+    with _updated(opened, [*read, *grants], period, rebuild=rebuild) as (with_grants, _):
+        yield replace(with_grants, unread=bills.unread), complete_ns
+
+
+def _first_accounts(
+    opened: Session, own: list[AccountId]
+) -> tuple[list[AccountId], list[AccountId]]:
+    """Returns the accounts to read in any case, and the others."""
+    if len(own) <= FEW_ACCOUNTS:
+        return own, []
+    accounts = busiest_first(opened, own)
+    first = {*accounts[:FEW_ACCOUNTS]} | with_open_claims(opened)
+    return [x for x in accounts if x in first], [x for x in accounts if x not in first]
 
 
 @contextmanager

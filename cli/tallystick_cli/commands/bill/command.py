@@ -220,8 +220,12 @@ def _read(opened: Session, cached: CachedBills, customer: str, *, by_model: bool
     sold = cached.sales(accounts, customers, by_model=by_model)
     # `customer` names accounts of the signer, so the bill covers only those, with all their
     # customers.
-    if customers and not sold and (named := [each for each in accounts if each in customers]):
-        accounts, customers = named, None
+    if (
+        customers
+        and not sold
+        and any(x in cached.accounts or x in cached.unread for x in customers)
+    ):
+        accounts, customers = [each for each in accounts if each in customers], None
         sold = cached.sales(accounts, None, by_model=by_model)
     # The signer's own purchases, grants and debts do not belong on one customer's bill.
     bought = {} if customers else cached.purchases(accounts, by_model=by_model)
