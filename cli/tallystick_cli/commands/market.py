@@ -11,7 +11,6 @@ from tallystick.prices import STANDARD, Reading, Usage, UsageRefused
 from tallystick.reading.price_comparison import Listing, Offer
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.timestamps import parse_instant
-from tallystick_cli.commands.card.command import LINE_COLUMNS, line_cells, line_data
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Report, Table
 from tallystick_cli.support.price_options import (
@@ -25,6 +24,7 @@ from tallystick_cli.support.price_options import (
     read_used,
     usage_notes,
 )
+from tallystick_cli.support.price_tables import listed_prices, price_data, price_table
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import PrincipalId, TimestampNs
 
@@ -154,25 +154,22 @@ def _offers_report(
 
 
 def _price_lines_report(opened: Session, listing: Listing) -> Report:
-    found = [(each, line) for each in listing.offers for line in each.lines]
+    by_offer = [listed_prices(each.card, each.lines) for each in listing.offers]
+    found = [price for prices in by_offer for price in prices]
+    table = price_table(opened, found)
     rows = [
-        (
-            each.provider,
-            *line_cells(opened, each.card, line),
-            format_instant(each.card.row.effective_from_ns),
-            each.card.row.card.hex(),
-        )
-        for each, line in found
+        (card.provider, *cells, format_instant(card.row.effective_from_ns), card.row.card.hex())
+        for (card, _), cells in zip(found, table.rows, strict=True)
     ]
     data = [
-        {**_offer_data(each), "prices": [line_data(each.card, line) for line in each.lines]}
-        for each in listing.offers
+        {**_offer_data(offer), "prices": [price_data(*each) for each in prices]}
+        for offer, prices in zip(listing.offers, by_offer, strict=True)
     ]
     providers = {each.card.row.owner for each in listing.offers}
     return Report(
         {"usage": None, "offers": data},
         f"{len(listing.offers)} offers of {len(providers)} providers, {len(found)} prices.",
-        table=Table(("provider", *LINE_COLUMNS, "from", "card"), rows),
+        table=Table(("provider", *table.columns, "from", "card"), rows),
     )
 
 

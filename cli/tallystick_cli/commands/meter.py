@@ -12,10 +12,10 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
 from tallystick.prices import Usage, parse_usage
-from tallystick.prices.meters import BY_LABEL
 from tallystick.renewals.mandates import Terms, renew_mandate, replaces
 from tallystick.resources._metering import Metering
 from tallystick.results import Receipt
+from tallystick.texts.hexadecimal import bytes_of
 from tallystick.texts.timestamps import parse_instant
 from tallystick.transport.retry import NO_DEADLINE
 from tallystick_cli.support.amounts import AmountCommand
@@ -158,7 +158,7 @@ def _read_usage(usage: str, used: list[str], tier: str, region: str) -> Usage | 
             "Pass exactly one of --usage and --used.",
             advice="For example: --usage input=1200,output=80.",
         )
-    if usage or used[0].partition("=")[0] in BY_LABEL:
+    if usage or len(bytes_of(used[0].partition("=")[0])) != len(NO_ID):
         return parse_usage(usage or ",".join(used))
     return read_served(used, tier, region)
 

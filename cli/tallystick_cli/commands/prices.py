@@ -6,8 +6,10 @@ from typing import Annotated, TypeAlias
 import typer
 
 from tallystick.errors import InvalidArgument
-from tallystick.prices import ALWAYS, METERS, STANDARD, ImportPolicy, Seller
+from tallystick.prices import ALWAYS, METERS, STANDARD, ImportPolicy, PriceLine, Seller
 from tallystick.prices._rejections import describe, find_rejections
+from tallystick.prices.limits import PRICE_UNITS
+from tallystick.prices.rates import Rate
 from tallystick.texts.timestamps import parse_instant
 from tallystick_cli.support.amounts import format_amount
 from tallystick_cli.support.options import JsonOption
@@ -92,7 +94,7 @@ def models(
     ] = "",
     as_json: JsonOption = False,
 ) -> None:
-    """List a provider's models in a price catalog, with prices per million units."""
+    """List a provider's models in a price catalog, with their prices."""
     book = open_source(source, ImportPolicy(), Seller(provider))
     with with_price_advice(book, source, provider, model):
         card = book.card(
@@ -102,6 +104,7 @@ def models(
         (line for line in card.lines if model.lower() in line.model.lower()),
         key=lambda line: (line.model, line.tier != STANDARD, line.tier, line.meter, line.above),
     )
+    per_million = not any(line.rate for line in lines)
     rows = [
         (
             line.model,
@@ -110,7 +113,7 @@ def models(
             line.region,
             str(line.above or ""),
             "" if line.window == ALWAYS else str(line.window),
-            "none" if line.same_as else format_amount(line.price, card.unit, 9),
+            _format_price(line, card.unit, per_million=per_million),
         )
         for line in lines
     ]
@@ -123,7 +126,8 @@ def models(
     elif left_out:
         summary += f" `tallystick prices import {source}` lists those that are left out."
     keys = ("model", "meter", "tier", "region", "above", "window", "price")
-    columns = ("model", "meter", "tier", "region", "above>", "window", "per million>")
+    heading = "per million>" if per_million else "price>"
+    columns = ("model", "meter", "tier", "region", "above>", "window", heading)
     Report(
         {
             "provider": provider,
@@ -136,9 +140,17 @@ def models(
     ).print(as_json=as_json)
 
 
+def _format_price(line: PriceLine, unit: str, *, per_million: bool) -> str:
+    if line.same_as:
+        return "none"
+    if per_million:
+        return format_amount(line.price, unit, 9)
+    return (line.rate or Rate(line.price * PRICE_UNITS, PRICE_UNITS)).format(unit)
+
+
 @app.command()
 def meters(as_json: JsonOption = False) -> None:
-    """List the standard meters, by the names that --usage accepts."""
+    """List the standard meters. A price list can also name meters of your own."""
     rows = [(meter.label, each.unit, each.meaning) for meter, each in METERS.items()]
     Report(
         {"meters": [{"meter": name, "unit": unit, "meaning": text} for name, unit, text in rows]},

@@ -16,9 +16,11 @@ from tallystick.prices.meters import BY_LABEL
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.price_comparison import ListedCard
 from tallystick_cli.support.posted_records import readable_record, try_read
+from tallystick_cli.support.price_tables import format_rate
 from tallystick_cli.support.report_period import resolve_name_ids
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, HoldId, NameId, TimestampNs
+from tallystick_ledger.limits import PRICE_UNITS
 from tallystick_ledger.records import Capture, Kind, Meter, Raw, Record, Reserve, ServedUsage
 from tallystick_ledger.records.quote import SignedQuote
 from tallystick_ledger.state_rows import QuoteRow
@@ -124,7 +126,8 @@ class Bills:
     def describe(self, record: Record | Raw | None, at_ns: TimestampNs) -> str:
         """Describes a charge's model, usage and prices. Returns "" if it has no usage.
 
-        Example: `m: 2 input at 1.50 USD, 40 output at 6.00 USD a million`.
+        Example: `m: 2 input at 1.50 USD, 40 output at 6.00 USD a million`, or
+        `h100: 7,200 gpu_second at 3.17 USD for 3,600`.
         """
         usage = record.usage if isinstance(record, _Charge) else None
         if usage is None:
@@ -134,14 +137,17 @@ class Bills:
             return self._describe_quoted(record, usage)
         card = found.card
         prices = card.prices(found.model, usage, found.at_ns)
-        counts = {card.text(meter): (count, prices[meter]) for meter, count in usage.lines}
+        per_million = all(card.quantity(found.model, meter) == PRICE_UNITS for meter in prices)
+        texts: dict[bytes, str] = {meter: card.text(meter) for meter in prices}
         parts = [
-            f"{counts[text][0]:,} {text} at {self._format_price(counts[text][1], card)}"
-            for text in sorted(counts, key=lambda each: (BY_LABEL.get(each, _LAST), each))
+            f"{count:,} {texts[meter]} at "
+            f"{self._format_price(found, meter, prices[meter], per_million=per_million)}"
+            for meter, count in _in_meter_order(usage, texts)
         ]
         tier, region = tier_and_region(found, usage)
         names = found.card.text(found.model), "" if tier == STANDARD else tier, region
-        return f"{' '.join(filter(None, names))}: {', '.join(parts)} a million"
+        suffix = " a million" if per_million else ""
+        return f"{' '.join(filter(None, names))}: {', '.join(parts)}{suffix}"
 
     def _describe_quoted(self, record: Record | Raw | None, usage: ServedUsage) -> str:
         """Describes a charge that has no rate card, using its quote if available."""
@@ -165,8 +171,15 @@ class Bills:
             (self._quotes[quote],) = try_read(lambda: read(QuoteRow, [quote]), [None])
         return self._quotes[quote]
 
-    def _format_price(self, price: int | None, card: ListedCard) -> str:
-        return "no price" if price is None else self.opened.format_amount(price, card.row.unit)
+    def _format_price(
+        self, priced: Priced, meter: NameId, price: int | None, *, per_million: bool
+    ) -> str:
+        card = priced.card
+        if price is None:
+            return "no price"
+        if per_million:
+            return self.opened.format_amount(price, card.row.unit)
+        return format_rate(self.opened, card, price, card.quantity(priced.model, meter))
 
 
 def describe_usage(usage: ServedUsage, model: bytes, texts: Mapping[bytes, str]) -> str:
@@ -177,7 +190,7 @@ def describe_usage(usage: ServedUsage, model: bytes, texts: Mapping[bytes, str])
 
 
 def _in_meter_order(usage: ServedUsage, texts: Mapping[bytes, str]) -> list[tuple[NameId, int]]:
-    return sorted(usage.lines, key=lambda line: BY_LABEL.get(texts[line[0]], _LAST))
+    return sorted(usage.lines, key=lambda x: (BY_LABEL.get(texts[x[0]], _LAST), texts[x[0]]))
 
 
 def tier_and_region(priced: Priced, usage: ServedUsage) -> tuple[str, str]:

@@ -27,7 +27,8 @@ def with_price_advice(book: PriceCatalog, source: str, provider: str, model: str
     except UnknownModel as error:
         raise _unknown_model_error(book, source, provider, model) from error
     except Unpriced as error:
-        _add_advice(error, book, source)
+        if error.advice == error.default_advice:
+            _add_advice(error, book, source)
         raise
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.errors import InvalidArgument
-from tallystick.prices.meters import BY_LABEL, Meter
+from tallystick.prices.meters import BY_LABEL, Meter, meter_named
 from tallystick.prices.usage import Usage
 from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.codes import Code
@@ -101,7 +101,7 @@ class ModelPrices:
         card = self._card
         card.price(self._model, served, at_ns)  # raises if a meter has no price
         prices = card.prices(self._model, served, at_ns)
-        lines = tuple((BY_LABEL[card.text(name)], name, prices[name] or 0) for name in prices)
+        lines = tuple((meter_named(card.text(name)), name, prices[name] or 0) for name in prices)
         header = served.encode()[: ServedUsage.size_of(0)]
         return PriceTable(served.tier, served.region, header, lines)
 

@@ -176,7 +176,7 @@ class PriceCatalog:
             f"{item.what} {item.literal} is {format_amount(int(item.became), unit, 9)} for a "
             f"million; {item.reason.value}"
             for item in self.items_of(found)
-            if item.reason in {Reason.OUTLIER_HIGH, Reason.OUTLIER_LOW}
+            if item.reason in {Reason.OUTLIER_HIGH, Reason.OUTLIER_LOW, Reason.NO_QUANTITY}
         ]
 
     def _provider_candidates(self, provider: str) -> Iterator[str]:

@@ -51,8 +51,11 @@ class Unpriced(PriceError):  # noqa: N818 - a public name
         "Add a price line to the rate card, or a SAME_AS or FREE line if that is intended."
     )
 
-    def __init__(self, provider: str, model: str, meter: str, reason: UnpricedReason) -> None:
-        super().__init__(f"{provider} {model} has no price for {meter}: {reason.value}.")
+    def __init__(
+        self, provider: str, model: str, meter: str, reason: UnpricedReason, *, advice: str = ""
+    ) -> None:
+        message = f"{provider} {model} has no price for {meter}: {reason.value}."
+        super().__init__(message, advice=advice)
         self.provider = provider
         self.model = model
         self.meter = meter

@@ -21,8 +21,9 @@ from tallystick.prices.limits import (
     OUTLIER_NANO_PER_MILLION,
     OUTLIER_PIECE_NANO_PER_MILLION,
 )
-from tallystick.prices.meters import DOCUMENTED, SAME_AS, Group, Meter
+from tallystick.prices.meters import DOCUMENTED, METERS, SAME_AS, Group, Meter
 from tallystick.prices.price_lines import ANY, STANDARD, LineFlag, PriceLine
+from tallystick.prices.rates import Rate
 from tallystick.prices.time_windows import ALWAYS, WHOLE_WEEK, WeekSet
 
 TOKENS: Final = (Group.INPUT_TOKENS, Group.OUTPUT_TOKENS)
@@ -62,7 +63,8 @@ class Draft:
 
     `what` is the entry's field and `literal` the number as written. `price` is in nano-units per
     million, possibly 0, or None if rejected. It applies above the input length `above`, in `region`
-    (or ANY). `at_least` is the minimum quantity billed per request.
+    (or ANY). `at_least` is the minimum quantity billed per request. `rate` is the price for another
+    quantity than a million.
     """
 
     what: str
@@ -75,6 +77,7 @@ class Draft:
     week: WeekSet = WHOLE_WEEK
     region: str = ANY
     at_least: int = 0
+    rate: Rate | None = None
 
     @property
     def slot(self) -> tuple[str, Meter, str, str]:
@@ -311,6 +314,8 @@ def doubt_of(draft: Draft) -> Reason | None:
     Regional and fast-tier prices are skipped, because they are derived from other prices.
     """
     if not draft.price or draft.unit != "USD" or draft.region != ANY or draft.tier == "fast":
+        return None
+    if draft.meter not in METERS:  # a seller's own meter has no market price
         return None
     is_token = draft.meter.group in TOKENS
     is_small = is_token or draft.meter in _SMALL

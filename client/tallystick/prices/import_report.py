@@ -58,6 +58,7 @@ class Reason(Enum):
     MATCH_RULE = "the model's matching rule is invalid"
     OUTLIER_HIGH = "far above market prices: possibly a per-million price entered per unit"
     OUTLIER_LOW = "far below market prices: possibly a per-unit price entered per million"
+    NO_QUANTITY = "its column states no quantity: use the columns model, meter, price and per"
     OUTPUT_BELOW_INPUT = "output is cheaper than input for a text generation model"
     SAME_AS_PARENT = "the meter has no price and is billed like its parent, by policy"
     FREE_ZERO = "a zero price is treated as free, by policy"

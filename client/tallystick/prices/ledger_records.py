@@ -22,9 +22,11 @@ from tallystick.errors import InvalidArgument
 from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.import_helpers import TOKENS
 from tallystick.prices.json_numbers import Exact, Literal, parse_number, power_of_ten
-from tallystick.prices.meters import Group, Meter
+from tallystick.prices.meters import Group, Meter, meter_named
 from tallystick.prices.price_lines import ANY, LineFlag, PriceLine
+from tallystick.prices.pricing import round_half_up
 from tallystick.prices.rate_card import Card, Served
+from tallystick.prices.rates import Rate, marker_name
 from tallystick.prices.usage import Usage
 from tallystick_ledger import pricing
 from tallystick_ledger.ids import NO_ID, CardId, NameId
@@ -123,15 +125,25 @@ def at_rate(card: Card, unit: str, rate: str, exponent: int = BOOK_EXPONENT) -> 
     coarse = max(0, BOOK_EXPONENT - exponent)
     lines = []
     for line in card.lines:
-        steps = Exact(line.price * factor.digits, factor.exponent).scaled_half_up(-coarse)
+        written = line.rate or Rate(line.price, 1)
+        steps = _converted(written, factor, coarse)
         if line.price and not steps:
             raise InvalidArgument(
                 f"At this rate, the price of {line.meter.label} for {line.model} rounds to zero "
                 f"in {unit}.",
                 advice="Check the rate and the unit's number of decimals.",
             )
-        lines.append(replace(line, price=steps * power_of_ten(coarse)))
+        price = steps * power_of_ten(coarse)
+        converted = line.rate and Rate(price * written.quantity, written.quantity)
+        lines.append(replace(line, price=price, rate=converted))
     return replace(card, unit=unit, lines=tuple(lines))
+
+
+def _converted(rate: Rate, factor: Exact, coarse: int) -> int:
+    """Returns a rate times a factor, in steps of 10**`coarse` nano-units per million."""
+    shift = factor.exponent - coarse
+    dividend = rate.amount * factor.digits * power_of_ten(max(0, shift))
+    return round_half_up(dividend, rate.quantity * power_of_ten(max(0, -shift)))
 
 
 def names_wanted(card: Card, models: Iterable[str]) -> list[tuple[NameKind, str]]:
@@ -151,7 +163,24 @@ def _lines_for(card: Card, models: Iterable[str]) -> list[PriceLine]:
     """
     wanted = frozenset(models)
     own = [line for line in card.lines if line.model in wanted]
-    return own + [part for model in sorted(wanted) for part in card.documented_parts(model)]
+    parts = [part for model in sorted(wanted) for part in card.documented_parts(model)]
+    return own + parts + _marker_lines(own)
+
+
+def _marker_lines(lines: Iterable[PriceLine]) -> list[PriceLine]:
+    """Returns the lines that record for what quantity each price was written. See `rates`."""
+    return [
+        replace(
+            line,
+            meter=meter_named(marker_name(line.meter.label, line.rate.quantity)),
+            price=0,
+            flags=line.flags | LineFlag.SAME_AS,
+            same_as=line.meter,
+            rate=None,
+        )
+        for line in lines
+        if line.rate is not None
+    ]
 
 
 def names_of(found: Mapping[tuple[NameKind, str], NameId]) -> Names:
@@ -160,10 +189,9 @@ def names_of(found: Mapping[tuple[NameKind, str], NameId]) -> Names:
     def by_text(kind: NameKind) -> dict[str, NameId]:
         return {text: name for (each, text), name in found.items() if each is kind}
 
-    meters = by_text(NameKind.METER)
     return Names(
         by_text(NameKind.MODEL),
-        {meter: meters[meter.label] for meter in Meter if meter.label in meters},
+        {meter_named(text): name for text, name in by_text(NameKind.METER).items()},
         by_text(NameKind.TIER),
         by_text(NameKind.REGION),
     )
@@ -186,8 +214,9 @@ def ledger_card(
     chosen = sorted(card.models if wanted is None else wanted)
     for model in chosen:
         lines += [line for line in card.documented_parts(model) if line.meter in names.meters]
+    lines += _marker_lines(lines)
     counted = {line.meter for line in lines if line.meter.group is Group.INPUT_TOKENS}
-    made = tuple(_to_price_record(line, names, exponent) for line in lines)
+    made = tuple(_to_price_record(line, names, exponent, card.unit) for line in lines)
     for model in chosen:
         _check_step(card, model, exponent)
     return LedgerCard(made, tuple(sorted(_name_id(names.meters, meter) for meter in counted)))
@@ -235,7 +264,7 @@ def served_usage(usage: Usage, served: Served, names: Names) -> ServedUsage:
     return ServedUsage(tier, region, tuple(lines))
 
 
-def _to_price_record(line: PriceLine, names: Names, exponent: int) -> Price:
+def _to_price_record(line: PriceLine, names: Names, exponent: int, unit: str) -> Price:
     if line.model == ANY:
         raise InvalidArgument(
             "A rate card on the ledger cannot have a price line for a wildcard model.",
@@ -253,7 +282,7 @@ def _to_price_record(line: PriceLine, names: Names, exponent: int) -> Price:
         _NO_CARD,
         _name_id(names.models, line.model),
         _name_id(names.meters, line.meter),
-        _scale_price(line.price, exponent),
+        line.rate.per_million(exponent, unit) if line.rate else _scale_price(line.price, exponent),
         any_name if line.tier == ANY else _name_id(names.tiers, line.tier),
         any_name if line.region == ANY else _name_id(names.regions, line.region),
         line.above,

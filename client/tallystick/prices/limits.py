@@ -11,6 +11,9 @@ NANO: Final = 1_000_000_000
 # Maximum name length in UTF-8 bytes. The longest model name in the public catalogs has 97.
 MAX_NAME_BYTES: Final = 200
 
+# How many of the sellers' own meters are kept ready. Any other is made again from its name.
+MAX_CACHED_METERS: Final = 1_024
+
 MINUTES_PER_DAY: Final = 1_440
 MINUTES_PER_WEEK: Final = 7 * MINUTES_PER_DAY
 NS_PER_MINUTE: Final = 60 * NANO

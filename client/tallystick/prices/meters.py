@@ -1,4 +1,4 @@
-"""The standard meters: the quantities that a price can apply to.
+"""Meters: the quantities that a price can apply to.
 
 Meters are *disjoint*: a cached prompt token counts only as `cache_read`, and a hidden reasoning
 token only as `reasoning`. A charge is therefore a plain sum, with no subtraction.
@@ -10,20 +10,31 @@ is the group: 0x01 input tokens, 0x02 output tokens, 0x03 counted items, 0x04 ti
 request's *input length*, which selects the price band, is the sum of group 0x01, so it always
 agrees with the usage.
 
+Any other name is a seller's own meter, such as `gb_hour`. It counts items, and its number is made
+from its name, so it sorts after the standard meters.
+
 `SAME_AS` maps each specific meter to its parents, such as audio input to input. It does not affect
 billing directly: an importer uses it to add SAME_AS lines when its policy says so, and reports
 them.
 """
 
 import re
+import unicodedata
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Final
+
+from tallystick.errors import InvalidArgument
+from tallystick.prices.limits import MAX_CACHED_METERS
+from tallystick_ledger.limits import MAX_NAME_BYTES
 
 
 class Meter(IntEnum):
-    """A billable quantity, such as input tokens. `METERS` describes each one."""
+    """A billable quantity, such as input tokens. `METERS` describes the standard ones.
+
+    A seller's own meter is an instance too, but no member. Compare meters with `==`.
+    """
 
     INPUT = 0x0101
     INPUT_AUDIO = 0x0102
@@ -82,6 +93,9 @@ class Meter(IntEnum):
     @cached_property
     def group(self) -> "Group":
         return Group(self >> 8)
+
+    def __reduce_ex__(self, protocol: object) -> tuple[object, tuple[str]]:
+        return meter_named, (self.label,)
 
 
 class Group(IntEnum):
@@ -190,3 +204,27 @@ DOCUMENTED: Final[dict[Meter, Meter]] = {
 SPEAKS: Final = re.compile(r"(?:^|[-_./])tts(?:[-_.]|$)", re.IGNORECASE)
 
 BY_LABEL: Final[dict[str, Meter]] = {meter.label: meter for meter in Meter}
+
+
+def meter_named(label: str) -> Meter:
+    """Returns the standard meter of this name, or else a seller's own.
+
+    Raises:
+        InvalidArgument: The text cannot be a meter's name.
+    """
+    return BY_LABEL.get(label) or _own_meter(label)
+
+
+@lru_cache(MAX_CACHED_METERS)
+def _own_meter(label: str) -> Meter:
+    is_readable = label.isprintable() and label == label.strip() and not {",", "="} & set(label)
+    if not is_readable or not 0 < len(label.encode()) <= MAX_NAME_BYTES:
+        raise InvalidArgument(
+            f"Invalid meter: {label[:MAX_NAME_BYTES]!r}.",
+            advice="Use a name such as input or gb_hour, without a comma or an equals sign.",
+        )
+    label = unicodedata.normalize("NFC", label)
+    number = int.from_bytes(label.encode(), "big") << 16
+    meter = int.__new__(Meter, number)
+    vars(meter).update(_name_=label, _value_=number, label=label, group=Group.COUNTED)
+    return meter

@@ -22,6 +22,7 @@ from typing import Final
 from tallystick.prices.errors import LineReason, LineRefused
 from tallystick.prices.limits import MAX_NAME_BYTES, MAX_U64
 from tallystick.prices.meters import Meter
+from tallystick.prices.rates import Rate
 from tallystick.prices.time_windows import ALWAYS, Window
 
 # Wildcard for any model, tier or region. It is not a valid name.
@@ -56,6 +57,7 @@ class PriceLine:
         flags: Any of FREE, SAME_AS and ANY.
         same_as: With SAME_AS, the meter whose price applies.
         at_least: The minimum quantity billed per request, or 0 for none.
+        rate: The price as the seller wrote it, if that is not per million.
 
     Raises:
         LineRefused: The line is invalid. See `LineReason`.
@@ -71,6 +73,7 @@ class PriceLine:
     flags: LineFlag = LineFlag.ANY
     same_as: Meter | None = None
     at_least: int = 0
+    rate: Rate | None = None
 
     def __post_init__(self) -> None:
         for name in (self.model, self.tier, self.region):

@@ -6,6 +6,8 @@ A table has one row or section per model:
     acme-large;1,50;6             input = 1.50
                                   output = 6
 
+Or it has one row per price, with the columns `model,meter,price,per`, which can name any meter.
+
 Prices are per million tokens, unless a heading, a unit column, the price itself or a declaration
 (see `texts.free_text`) states another scale, in which case they are converted exactly. `Seller`
 supplies the provider and the default currency. Unlike a public catalog, a table is imported
@@ -16,8 +18,8 @@ Numbers are parsed like other amounts (`tallystick.texts.amounts`), except that 
 in a table with decimal commas or semicolon delimiters. Zero is rejected, because spreadsheets
 produce it for formulas over empty cells; write `free` instead.
 
-Tables price tokens only. Cached tokens without their own price cost the same as other input tokens,
-and the meters in `meters.DOCUMENTED` are billed like their parents.
+Cached tokens without their own price cost the same as other input tokens, and the meters in
+`meters.DOCUMENTED` are billed like their parents.
 """
 
 import hashlib
@@ -31,15 +33,17 @@ from typing import Any, Final
 from tallystick.errors import InvalidArgument
 from tallystick.prices.catalog import PriceCatalog
 from tallystick.prices.errors import LineRefused
-from tallystick.prices.import_helpers import Draft, doubt_of, nearest_priced
-from tallystick.prices.import_report import Action, ImportReport
+from tallystick.prices.import_helpers import TOKENS, Draft, doubt_of, nearest_priced
+from tallystick.prices.import_report import Action, ImportReport, Reason
 from tallystick.prices.json_numbers import Literal, parse_number
 from tallystick.prices.ledger_records import BOOK_EXPONENT
 from tallystick.prices.limits import MAX_LABEL_CHARACTERS
+from tallystick.prices.meter_rows import check_columns, read_meter_row
 from tallystick.prices.meters import DOCUMENTED, Meter
 from tallystick.prices.price_lines import LineFlag, PriceLine
 from tallystick.prices.rate_card import Card
-from tallystick.prices.table_headings import Heading, Role, parse_heading
+from tallystick.prices.rates import RATE_EXPONENT, Rate
+from tallystick.prices.table_headings import Heading, Role, parse_header, parse_heading
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick.texts.csv_tables import CsvTable, read_csv
 from tallystick.texts.free_text import Remark, read_remarks, split_remarks
@@ -63,6 +67,7 @@ _FREE: Final = frozenset({"free", "免费"})
 _DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH}" * 2, "/"})
 _NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
 _TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
+_PRICED: Final = frozenset({Role.PRICE, Role.AMOUNT})
 _RATE: Final = re.compile(r"(?i)[\s(]per\s|每")
 _TOML_COMMENT: Final = re.compile(r"""(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#(.*)""")
 # For each supported scale, the power of ten that converts a price to nano-units per million tokens.
@@ -111,7 +116,7 @@ class _ModelRow:
     """One model's row in a price table.
 
     `complain` builds an error from a heading (or "") and a message. `labels` are the row's cells
-    that state a unit.
+    that state a unit. `quantity` is the cell `per`.
     """
 
     model: str
@@ -119,6 +124,7 @@ class _ModelRow:
     complain: _Complain
     headings: Mapping[Meter, _CurrencyAndScale]
     labels: Sequence[_CurrencyAndScale] = ()
+    quantity: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,30 +186,43 @@ def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
     text = unicodedata.normalize("NFC", text)
     table = (_from_toml if _is_toml(text) else _from_csv)(text, seller.unit)
     digest = hashlib.sha256(text.encode()).hexdigest()
-    report = ImportReport(NAME, digest, len(table.rows), len(table.rows), cards=1)
-    prices = [(row, list(_prices(row, table))) for row in table.rows]
-    every = [price for _, of_row in prices for price in of_row]
-    unit = _currency(every, seller, is_chinese="输入" in text)
-    _check_free_text(every, table, unit, is_toml=_is_toml(text))
-    _check_scales(every)
+    prices = [price for row in table.rows for price in _prices(row, table)]
+    unit = _currency(prices, seller, is_chinese="输入" in text)
+    _check_free_text(prices, table, unit, is_toml=_is_toml(text))
+    _check_scales(prices)
+    models: dict[str, list[_PriceCell]] = {}
+    for price in prices:
+        models.setdefault(price.row.model, []).append(price)
+    report = ImportReport(NAME, digest, len(models), len(models), cards=1)
     lines: list[PriceLine] = []
-    for row, of_row in prices:
-        read = [_convert_price(price, table, unit) for price in of_row]
-        if Meter.INPUT not in row.cells:
-            raise row.complain("", "has no price for input; write free if it costs nothing")
-        for draft in read:
-            reason = doubt_of(draft) if unit == draft.unit else None
-            if reason is not None:
-                given = (draft.what, draft.literal, draft.price)
-                report.note(Action.FLAGGED, reason, row.model, *given)
+    for model, cells in models.items():
+        complain = cells[0].row.complain
+        drafts = [_convert_price(price, table, unit) for price in cells]
+        tokens = {each.meter for each in drafts if each.meter.group in TOKENS}
+        if tokens and Meter.INPUT not in tokens:
+            raise complain("", "has no price for input; write free if it costs nothing")
+        for price, draft in zip(cells, drafts, strict=True):
+            if reason := _doubt(price, draft, unit):
+                report.note(Action.FLAGGED, reason, model, draft.what, draft.literal, draft.price)
         try:
-            lines += _to_price_lines(row.model, read)
+            lines += _to_price_lines(model, drafts)
         except LineRefused as error:
-            raise row.complain(
-                "", f"is not a valid price line: {error.message.removesuffix('.')}"
-            ) from error
+            reason_text = error.message.removesuffix(".")
+            raise complain("", f"is not a valid price line: {reason_text}") from error
     report.lines = report.token_prices = report.exact_token_prices = len(lines)
     return PriceCatalog(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
+
+
+def _doubt(price: _PriceCell, draft: Draft, unit: str) -> Reason | None:
+    """Returns why a price may not be what its seller meant, or None.
+
+    A million is the usual quantity only of tokens, so any other meter must state its own.
+    """
+    own_labels = price.row.headings[price.meter], price.labels[-1]
+    is_stated = price.row.quantity or any(each.units.scales for each in own_labels)
+    if draft.price and not is_stated and price.meter.group not in TOKENS:
+        return Reason.NO_QUANTITY
+    return doubt_of(draft) if unit == draft.unit else None
 
 
 def _prices(row: _ModelRow, table: _PriceTable) -> Iterator[_PriceCell]:
@@ -226,9 +245,10 @@ def _declared_scale(price: _PriceCell) -> tuple[int, _CurrencyAndScale] | None:
     found: tuple[int, _CurrencyAndScale] | None = None
     for label in price.labels:
         for scale in sorted(label.units.scales):
-            if scale not in _EXPONENTS:
+            if scale not in _EXPONENTS and price.row.quantity is None:
                 raise label.error(
-                    f"is {_format_scale(scale)}; convert the prices to per million tokens"
+                    f"is {_format_scale(scale)}; convert the prices to per million tokens, or use "
+                    "the columns model, meter, price and per"
                 )
             if found is not None and found[0] != scale:
                 raise label.error(
@@ -247,11 +267,11 @@ def _check_free_text(
         is_stated = any(x.scales for x in stated) and any(x.currencies for x in stated)
         if not is_stated and price.number.casefold() not in _FREE:
             example = f"{unit} per 1M tokens"
-            cure = (
-                f'state them at the top, as in unit = "{example}"'
-                if is_toml
-                else f"state them in each price heading, as in '{price.meter.label} ({example})'"
-            )
+            cure = f"state them in each price heading, as in '{price.meter.label} ({example})'"
+            if is_toml:
+                cure = f'state them at the top, as in unit = "{example}"'
+            elif price.row.quantity:
+                cure = f"write the heading 'price ({unit})'"
             raise table.free_text[0](
                 f"may give a currency or scale, and the table does not state both; {cure}, or "
                 "delete the text"
@@ -323,14 +343,22 @@ def _convert_price(price: _PriceCell, table: _PriceTable, unit: str) -> Draft:
             f"is {cell!r}, which is ambiguous in a table with decimal commas; write 1500 or 1,50"
         )
     declared = _declared_scale(price)
-    exponent = _EXPONENTS[MILLION if declared is None else declared[0]]
+    scale = MILLION if declared is None else declared[0]
+    is_rate = scale != MILLION and (price.row.quantity or meter.group not in TOKENS)
+    exponent = RATE_EXPONENT if is_rate else _EXPONENTS[scale]
     try:
         parsed = parse_amount(_without_exponent(number, exponent), {unit: exponent}, unit=unit)
     except InvalidArgument as cause:
         raise error(f"is not a valid price: {cause.message.removesuffix('.')}") from cause
     if not parsed.steps:
         raise error("is 0; write free if it costs nothing")
-    return Draft(meter.label, cell, meter, parsed.steps)
+    if not is_rate:
+        return Draft(meter.label, cell, meter, parsed.steps)
+    rate = Rate(parsed.steps, scale)
+    try:
+        return Draft(meter.label, cell, meter, rate.per_million(BOOK_EXPONENT, unit), rate=rate)
+    except InvalidArgument as cause:
+        raise error(f"is too precise. {cause.message} {cause.advice.removesuffix('.')}") from cause
 
 
 def _is_missing(meter: Meter, cell: str) -> bool:
@@ -368,9 +396,8 @@ def _without_exponent(cell: str, exponent: int) -> str:
 def _to_price_lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
     for draft in drafts:
         price = draft.price or 0
-        yield PriceLine(
-            model, draft.meter, price, flags=LineFlag.ANY | (0 if price else LineFlag.FREE)
-        )
+        flags = LineFlag.ANY if price else LineFlag.ANY | LineFlag.FREE
+        yield PriceLine(model, draft.meter, price, flags=flags, rate=draft.rate)
     priced = frozenset(draft.meter for draft in drafts)
     for part in _PARTS:
         whole = None if part in priced else nearest_priced(part, priced)
@@ -459,14 +486,15 @@ def _toml_error_factory(text: str, model: str) -> _Complain:
 def _from_csv(text: str, unit: str) -> _PriceTable:
     found = _find_table(text)
     delimiter, head = found.delimiter, found.header_line
-    headings = [parse_heading(cell) for cell in found.header]
+    headings = parse_header(found.header)
     table = _PriceTable(unit, has_commas=delimiter == ";")
     rows, remarks = split_remarks(found, _has_price, [unit])
     table.add_remarks(remarks)
     body = [(line, [cell.strip() for cell in row]) for line, row in rows]
     if body and _is_unit_row(body[0][1]):  # the second line of two-line headings
         below = zip(headings, [*body.pop(0)[1], *[""] * len(headings)], strict=False)
-        headings = [parse_heading(f"{each.text} {cell}".strip()) for each, cell in below]
+        headings = parse_header(f"{each.text} {cell}".strip() for each, cell in below)
+    has_meter_rows = any(each.role is Role.METER for each in headings)
     model, columns = _parse_headings(headings, head, table, [row for _, row in body])
     seen: dict[str, int] = {}
     for line, row in body:
@@ -481,20 +509,43 @@ def _from_csv(text: str, unit: str) -> _PriceTable:
             for heading, cell in cells
             if heading.meter is not None and not _is_missing(heading.meter, cell)
         }
-        if not name or not prices:
+        labels = [*_row_labels(cells, complain, table)]
+        read = _ModelRow(name, prices, complain, columns, labels)
+        if name and has_meter_rows:
+            read = _with_meter(read, cells)
+        if not name or not read.cells:
             raise complain("", f"has no {'price' if name else 'model'}")
         if name.casefold() in _TOTALS:
             raise complain("", "is a total, not a model; delete it")
+        if has_meter_rows:
+            name += f" {next(iter(read.cells)).label}"
         if name in seen:
             raise complain("", f"is a duplicate of {name} on line {seen[name]}")
         seen[name] = line
-        labels = [*_row_labels(cells, complain, table)]
-        table.rows.append(_ModelRow(name, prices, complain, columns, labels))
-        numbers = (price_units(cell).rest for cell in prices.values())
+        table.rows.append(read)
+        numbers = (price_units(cell).rest for cell in read.cells.values())
         table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
     if not table.rows:
         raise SavedTextError("the table has no models below its headings", head)
     return table
+
+
+def _with_meter(row: _ModelRow, cells: Sequence[tuple[Heading, str]]) -> _ModelRow:
+    """Adds the one price of a row that names its meter."""
+    read = read_meter_row(cells, row.complain)
+    if not read.price:
+        return row
+    if read.quantity is None and read.price.casefold() not in _FREE:
+        raise row.complain("per", "is empty; write the quantity that the price is for, such as 1")
+    units = next(heading.units for heading, _ in cells if heading.role is Role.AMOUNT)
+    per = Units(frozenset({read.quantity} if read.quantity else ()))
+    return replace(
+        row,
+        cells={read.meter: read.price},
+        headings={read.meter: _CurrencyAndScale(units, partial(row.complain, "price"))},
+        labels=[*row.labels, _CurrencyAndScale(per, partial(row.complain, "the price"))],
+        quantity=read.quantity,
+    )
 
 
 def _is_unit_row(row: Sequence[str]) -> bool:
@@ -515,7 +566,7 @@ def _row_labels(
         error = partial(complain, f"the cell {cell!r}")
         if heading.role is Role.UNIT and cell and cell not in _DASHES:
             yield _unit_label(cell, error)
-        elif heading.role is Role.NOTE or (heading.role is not Role.PRICE and _RATE.search(cell)):
+        elif heading.role is Role.NOTE or (heading.role not in _PRICED and _RATE.search(cell)):
             yield from table.read_note(cell, error)
 
 
@@ -526,6 +577,8 @@ def _parse_headings(
 
     Units in the other headings are added to the table's labels.
     """
+    if any(each.role is Role.METER for each in headings):
+        check_columns(headings, line)
     model = min((each for each in headings if each.role is Role.MODEL), key=lambda each: each.rank)
     columns: dict[Meter, _CurrencyAndScale] = {}
     for index, heading in enumerate(headings):
@@ -537,7 +590,7 @@ def _parse_headings(
             raise error("has the same meaning as another one")
         if heading.meter is not None:
             columns[heading.meter] = _CurrencyAndScale(heading.units, error)
-        elif heading.role is not Role.IGNORED:
+        elif heading.role not in {Role.IGNORED, Role.AMOUNT}:
             is_title = heading is model or not any(any(row[index : index + 1]) for row in rows)
             if is_title:
                 table.labels.append(_CurrencyAndScale(heading.units, error))
@@ -548,7 +601,7 @@ def _parse_headings(
 
 def _find_table(text: str) -> CsvTable:
     """Prefers a header with prices. The error about any other header names its unknown column."""
-    for roles in ({Role.MODEL, Role.PRICE}, {Role.MODEL}):
+    for roles in ({Role.MODEL, Role.PRICE}, {Role.MODEL, Role.METER}, {Role.MODEL}):
         if found := read_csv(text, partial(_has_roles, roles)):
             return found
     raise SavedTextError(
@@ -560,7 +613,7 @@ def _find_table(text: str) -> CsvTable:
 def _has_roles(roles: set[Role], cells: Sequence[str]) -> bool:
     if sum(map(bool, cells)) < 2 or max(map(len, cells)) > MAX_LABEL_CHARACTERS:
         return False
-    return roles <= {parse_heading(cell).role for cell in cells}
+    return roles <= {each.role for each in parse_header(cells)}
 
 
 def _csv_error_factory(line: int) -> _Complain:

@@ -26,7 +26,7 @@ from tallystick.prices.meters import DOCUMENTED, SPEAKS, Group, Meter
 from tallystick.prices.price_lines import ANY, STANDARD, LineFlag, PriceLine, is_name
 from tallystick.prices.pricing import Charge, Part
 from tallystick.prices.time_windows import ALWAYS, minute_of_week
-from tallystick.prices.usage import Usage
+from tallystick.prices.usage import Usage, misspelling_advice
 
 _DIGEST_PREFIX: Final = b"tallystick/price-card/v1\0"
 
@@ -145,7 +145,9 @@ class Card:
                     same_as=whole.meter,
                 )
         if isinstance(found, UnpricedReason):
-            raise Unpriced(self.provider, served.model, meter.label, found)
+            priced = {line.meter.label for line in self.lines_of(served.model)}
+            advice = misspelling_advice(meter.label, priced)
+            raise Unpriced(self.provider, served.model, meter.label, found, advice=advice)
         return found
 
     def _find(

@@ -3,9 +3,12 @@
 A heading is reduced to a set of words by removing its scale, currency and filler words ("price",
 "tokens") and normalising synonyms and translations. An unrecognised heading causes the table to be
 rejected, because the column could be a price or a condition such as a region.
+
+A table has either a PRICE column for each meter, or the columns METER, AMOUNT and QUANTITY.
 """
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
@@ -19,6 +22,9 @@ from tallystick_ledger.config.toml_json_parsing import did_you_mean
 class Role(Enum):
     MODEL = auto()
     PRICE = auto()
+    METER = auto()
+    AMOUNT = auto()
+    QUANTITY = auto()
     UNIT = auto()
     NOTE = auto()
     IGNORED = auto()
@@ -105,6 +111,7 @@ _IGNORED: Final = {
         "knowledge cutoff",
     )
 }
+_METER_TABLE_ROLES: Final = {"meter": Role.METER, "price": Role.AMOUNT, "per": Role.QUANTITY}
 _LENGTH_BAND: Final = re.compile(
     r"(?i)(?<![a-z])(?:above|over|below|under|long|up.to)(?![a-z])|[<>≤≥]|[0-9]k?[-~][0-9]+k"
     "|以上|以下|以内|超过"
@@ -139,11 +146,36 @@ class Heading:
             return f"is unknown{similar}"
         return (
             "is unknown; name it input, output or another token meter of `tallystick prices "
-            "meters`, or delete it"
+            "meters`, or delete it. For any other meter, use the columns model, meter, price and "
+            "per"
         )
 
 
+def parse_header(cells: Iterable[str]) -> list[Heading]:
+    """Parses a CSV file's headings. `price` and `per` have a meaning only beside `meter`."""
+    headings = [parse_heading(cell) for cell in cells]
+    if not any(each.text.casefold() == "meter" for each in headings):
+        return headings
+    return [
+        replace(each, role=_METER_TABLE_ROLES.get(_first_word(each), each.role))
+        for each in headings
+    ]
+
+
+def _first_word(heading: Heading) -> str:
+    """Returns the first word of a heading that has only units besides, or else ""."""
+    word, rest = re.split(r"(?![a-z])", heading.text.casefold(), maxsplit=1)
+    units = label_units(heading.text[len(word) :])
+    is_price = word == "price" and units.is_only_units
+    return word if is_price or not rest else ""
+
+
 def parse_heading(text: str) -> Heading:
+    name, _, suffix = text.partition("(")
+    meter = BY_LABEL.get(name.strip().casefold(), Meter.UNKNOWN)
+    is_counted = meter is not Meter.UNKNOWN and meter.group not in TOKENS
+    if is_counted and (units := label_units(suffix)).is_only_units:
+        return Heading(text, Role.PRICE, units, meter)
     units = label_units(text)
     words = frozenset(_split_words(units.rest))
     if words not in _PRICES:

@@ -1,20 +1,22 @@
 """Usage: the quantity consumed of each meter.
 
 Write `Usage({"input": 1200, "output": 80})`, with names or `Meter` members as keys, or
-`input=1200,output=80` as text. A zero count costs the same as an absent one, and compares equal.
-Only `Hold.observe_usage` tells them apart: `input=0` replaces an earlier report's prompt. Usages
-can be added but not subtracted.
+`input=1200,output=80` as text. A name may be a seller's own, so only a rate card can tell that it
+is misspelled.
+
+A zero count costs the same as an absent one, and compares equal. Only `Hold.observe_usage` tells
+them apart: `input=0` replaces an earlier report's prompt. Usages can be added but not subtracted.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar, cast, final
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.limits import MAX_U64
-from tallystick.prices.meters import BY_LABEL, Group, Meter
+from tallystick.prices.meters import BY_LABEL, Group, Meter, meter_named
 from tallystick_ledger.config.toml_json_parsing import did_you_mean
 
 # A type variable, because `Mapping` is invariant in its keys.
@@ -40,13 +42,14 @@ class Usage:
     """An immutable mapping from meters to the quantities used. Nothing is counted under two meters.
 
     Args:
-        counts: The quantity of each meter. A key is a `Meter`, or its name, such as `input`.
+        counts: The quantity of each meter. A key is a `Meter`, or the name of any meter, such as
+            `input` or `gb_hour`.
         lengths: The input tokens of each model call, if a response took several. Price bands use
             these instead of their sum. Ignored in comparisons.
 
     Raises:
         UsageRefused: A count is not an `int` from 0 to 2^64 - 1 (NOT_A_COUNT).
-        InvalidArgument: A meter is unknown or repeated.
+        InvalidArgument: A meter is invalid or repeated.
     """
 
     __slots__ = ("_counts", "_lengths", "_zero_meters")
@@ -132,18 +135,18 @@ def _with_meters_as_keys(counts: Mapping[_Key, int]) -> dict[Meter, int]:
 
 def _find_meter(key: Meter | str) -> Meter:
     """Returns the meter with this name or number, or raises `InvalidArgument`."""
-    if isinstance(key, str) and key in BY_LABEL:
-        return BY_LABEL[key]
+    if isinstance(key, str):
+        return meter_named(key)
     with suppress(ValueError):
-        return Meter(cast("int", key))
-    raise _unknown_meter_error(str(key), str(key))
+        return Meter(key)
+    raise InvalidArgument(f"Invalid meter: {key!r}.", advice="Use a name such as input.")
 
 
 def parse_usage(text: str) -> Usage:
     """Parses a usage such as `input=1200,output=80`.
 
     Raises:
-        InvalidArgument: A meter is unknown or repeated, or a count is not a valid u64.
+        InvalidArgument: A meter is invalid or repeated, or a count is not a valid u64.
     """
     counts: dict[Meter, int] = {}
     label = ""
@@ -155,35 +158,34 @@ def parse_usage(text: str) -> Usage:
                 f"Unexpected comma in the count of {before}, before {label!r}.",
                 advice="Write counts without thousands separators: input=1200,output=80.",
             )
-        if label not in BY_LABEL:
-            raise _unknown_meter_error(label, text)
+        if not label:
+            raise InvalidArgument(
+                f"Missing meter in {text!r}.",
+                advice="Write input=1200,output=80, with a comma only between two meters.",
+            )
         if _COUNT.fullmatch(digits) is None or int(digits) > MAX_U64:
             raise InvalidArgument(
                 f"Invalid count in {part.strip()!r}.",
                 advice="Expected whole numbers, as in input=1200,output=80.",
             )
-        if BY_LABEL[label] in counts:
+        if (meter := meter_named(label)) in counts:
             raise InvalidArgument(f"Meter {label} is given twice.")
-        counts[BY_LABEL[label]] = int(digits)
+        counts[meter] = int(digits)
     return Usage(counts)
 
 
-def _unknown_meter_error(label: str, text: str) -> InvalidArgument:
-    """Returns the error for a missing or unknown meter in the usage `text`, with a suggestion."""
-    if not label:
-        return InvalidArgument(
-            f"Missing meter in {text!r}.",
-            advice="Write input=1200,output=80, with a comma only between two meters.",
-        )
-    advice = "Run `tallystick prices meters` to list the meters."
+def misspelling_advice(label: str, priced: Collection[str]) -> str:
+    """Suggests which of the `priced` meters an unpriced one may stand for, or returns ""."""
+    if label in BY_LABEL or label in priced:
+        return ""
     stem = re.sub(r"_?tokens?(_?count)?$", "", label.lower())
-    if meter := _API_NAMES.get(re.sub("[-_ ]", "", stem)):
+    meter = _API_NAMES.get(re.sub("[-_ ]", "", stem))
+    if meter and meter.group in {Group.INPUT_TOKENS, Group.OUTPUT_TOKENS}:
         # The label is a model API's, such as `prompt_tokens`. An API's counts can overlap, so
         # copying them under the meters' names could charge tokens twice.
-        return InvalidArgument(
-            f"Unknown meter {label!r}; did you mean {meter.label}?",
-            advice="Count each token once: input leaves out cached tokens, and output leaves out "
-            f"those under reasoning. {advice}",
+        return (
+            f"Unknown meter {label!r}; did you mean {meter.label}? Count each token once: input "
+            "leaves out cached tokens, and output leaves out those under reasoning."
         )
-    near = did_you_mean(stem, BY_LABEL) or "."
-    return InvalidArgument(f"Unknown meter {label!r}{near}", advice=advice)
+    near = did_you_mean(stem, priced)
+    return near and f"Unknown meter {label!r}{near}"

@@ -7,10 +7,11 @@ the same text under different IDs. A `ListedCard` includes the texts, so that us
 Prices match the ledger's calculation exactly, including rounding. Usage without a price raises
 `Unpriced` and is never treated as free.
 
-Two facts are encoded as names, because a card has no field for them:
+Three facts are encoded as names, because a card has no field for them:
 
 - **The provider name**, if the owner has several: the card's length meters include an unused METER
   called `provider NAME`. A card without one belongs to the name that has no such meter.
+- **The quantity that a price was written for**, if it is not a million. See `prices.rates`.
 - **Withdrawal.** Published cards are immutable, so a card is withdrawn by superseding it with one
   that has a single free price, for the model `withdrawn`. That card is not an offer.
 
@@ -27,10 +28,12 @@ from tallystick.building.draft import require_amount
 from tallystick.errors import InvalidArgument
 from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.price_lines import STANDARD
-from tallystick.prices.usage import Usage
+from tallystick.prices.rates import marked_quantity
+from tallystick.prices.usage import Usage, misspelling_advice
 from tallystick.texts.name_validation import each_text
 from tallystick_ledger import pricing
 from tallystick_ledger.ids import NO_ID, NameId, PrincipalId
+from tallystick_ledger.limits import PRICE_UNITS
 from tallystick_ledger.records import CardTerms, NameKind, Overrun, ServedUsage
 from tallystick_ledger.records.pricing_terms import UNSTATED
 from tallystick_ledger.state_rows import CardRow, PriceLineRow
@@ -86,6 +89,7 @@ class _ModelIndex:
     meters: Mapping[str, list[NameId]]
     tiers: Mapping[str, list[NameId]]
     regions: Mapping[str, list[NameId]]
+    quantities: Mapping[NameId, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +156,19 @@ class ListedCard:
                 advice="Run `tallystick card show` to list the models and their IDs.",
             )
         return found[0]
+
+    def quantity(self, model: NameId, meter: NameId) -> int:
+        """Returns the quantity for which the seller wrote a meter's price, by default a million."""
+        return self._index(model).quantities.get(meter, PRICE_UNITS)
+
+    def is_marker(self, line: PriceLineRow) -> bool:
+        """Returns whether a line exists only to record a `quantity`."""
+        return self._marked_quantity(line) is not None
+
+    def _marked_quantity(self, line: PriceLineRow) -> int | None:
+        if line.same_as == ANY_NAME:
+            return None
+        return marked_quantity(self.text(line.meter), self.text(line.same_as))
 
     def priced_apart(self, lines: Iterable[PriceLineRow]) -> set[str]:
         """Returns the names of the meters that have their own price in `lines`, rather than another
@@ -304,6 +321,7 @@ class ListedCard:
                 self._ids_by_text({line.meter for line in lines} | set(self.row.length_meters)),
                 self._ids_by_text({line.tier for line in lines} - {ANY_NAME}),
                 self._ids_by_text({line.region for line in lines} - {ANY_NAME}),
+                {line.same_as: x for line in lines if (x := self._marked_quantity(line))},
             )
         return self._indexes[model]
 
@@ -335,7 +353,8 @@ class ListedCard:
         if len(found) > 1:
             raise self._unpriced_error(model, text, UnpricedReason.AMBIGUOUS)
         if not found and not optional:
-            raise self._unpriced_error(model, text, missing)
+            advice = misspelling_advice(text, known) if missing is UnpricedReason.NO_LINE else ""
+            raise Unpriced(self.provider, self.text(model), text, missing, advice=advice)
         return found[0] if found else ANY_NAME
 
     def _unpriced_error(self, model: NameId, what: str, reason: UnpricedReason) -> Unpriced:

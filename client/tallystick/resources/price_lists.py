@@ -193,7 +193,8 @@ class _PriceListPublisher:
             signer=self.signer,
             deadline_s=self.deadline_s,
         )
-        names, mark = names_of(found), tuple(found[each] for each in marks)
+        names = names_of({each: found[each] for each in wanted})
+        mark = tuple(found[each] for each in marks)
         translated = [
             [ledger_card(card, names, exponent=self.exponent, models=part) for part in parts]
             for card in cards

@@ -8,7 +8,7 @@ from tests.cli.commands.command_line import at_once, cluster, market, run
 from tests.client.memory_ledger import MemoryLedger
 
 from tallystick import Client, InvalidArgument, RecordRefused, parse_usage
-from tallystick.prices import Unpriced
+from tallystick.prices import Unpriced, import_book
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import ProofError, RefusedRecordError
 from tallystick_ledger.governance.members_file import History
@@ -196,11 +196,12 @@ def test_a_forgotten_profile_is_found_in_a_subdirectory(run, monkeypatch):
         ("cache_creation_input_tokens=1", "did you mean cache_write?"),
         ("reasoning-tokens=1", "did you mean reasoning?"),
         ("inptu_tokens=1", "did you mean input?"),
-        ("total_tokens=1", "Unknown meter 'total_tokens'."),
+        ("total_tokens=1", "no price for total_tokens"),
         ("input=1,", "Missing meter in 'input=1,'."),
         ("input=1,,output=2", "Missing meter"),
     ],
 )
 def test_an_apis_name_for_a_meter_leads_to_that_meter(usage, said):
-    with pytest.raises(InvalidArgument, match=re.escape(said)):
-        parse_usage(usage)
+    prices = import_book(b"model,input,output\nm,1,2\n")
+    with pytest.raises((InvalidArgument, Unpriced), match=re.escape(said)):
+        prices.price("own", "m", parse_usage(usage), 0)

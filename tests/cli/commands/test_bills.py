@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.cli.commands.command_line import Run, at_once, cluster, market, run
+from tests.client.resources.gpu_cloud import PRICES as PRICES_OF_GPUS
 
 from tallystick import CaptureSource, Client, parse_usage
 from tallystick.errors import InvalidArgument
@@ -67,7 +68,7 @@ def test_reprice_corrects_a_charge_by_usage(run: Run, charged: str) -> None:
     again = run("reprice", charged, "--usage", "input=2,output=38", "-k", "bob")
     assert again.exit_code == 0, again.err
     assert "now costs 0.000231 USD; 0.000012 USD refunded" in again.out
-    for wrong in (("--usage", "x=1"), (), ("--usage", "input=1", "--model", "m-small")):
+    for wrong in (("--usage", "input=x"), (), ("--usage", "input=1", "--model", "m-small")):
         assert run("reprice", charged, *wrong, "-k", "bob").exit_code == 2
     assert run("reprice", charged, "1", "USD", "--usage", "input=1", "-k", "bob").exit_code == 2
 
@@ -179,7 +180,7 @@ def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
     for name, key in views:
         ending = "0.000258 USD. Includes 1 estimated charge (0.000015 USD).\n"
         assert run("bill", name, "-k", key).out.endswith(ending)
-    assert "you bought 0.000258 USD." in run("bill", "-k", "alice").out
+    assert "you bought 0.000258 USD." in run("bill", "alice", "-k", "alice").out
     for seller in ((), ("shop",)):
         assert "purchases: tallystick bill alice" in run("bill", *seller, "-k", "alice").out
 
@@ -231,7 +232,7 @@ def test_a_bill_says_which_transfers_it_leaves_out(run: Run) -> None:
     assert run("transfer", "till", "shop", "7", "USD").exit_code == 0
     for customer in ((), ("till",)):
         assert "Not included: 7.00 USD" in run("bill", *customer, "-k", "bob").out
-    assert "Not included" not in run("bill", "-k", "alice").out
+    assert "Not included" not in run("bill", "alice", "-k", "alice").out
 
 
 def test_a_shop_in_another_zone_must_name_the_zone_of_a_period_that_it_shifts(run: Run) -> None:
@@ -246,3 +247,22 @@ def test_a_shop_in_another_zone_must_name_the_zone_of_a_period_that_it_shifts(ru
     for zone in ("Asia/Shanghai", "UTC"):
         assert run("bill", "--zone", zone, "-k", "bob", "--json").json["time_zone"] == zone
     assert run("bill", "--from", "2026-12-01T00:00Z", "-k", "bob").exit_code == 0
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("at_once")
+def test_any_meter_is_shown_with_the_price_that_its_seller_wrote(run: Run) -> None:
+    Path("gpu.csv").write_text(PRICES_OF_GPUS)
+    bob, hour = ("-k", "bob"), "3.17 USD for 3,600"
+    published = run("card", "publish", "--from", "gpu.csv", "--provider", "bob", "--in", "0", *bob)
+    card = run("card", "list", "--json", *bob).json["cards"][0]["card"]
+    listings = run("card", "show", card, *bob), run("market", *bob)
+    for shown in (published, *listings, run("prices", "models", "gpu.csv", "bob")):
+        assert hour in shown.out
+        assert "per 3600" not in shown.out
+    usage = ("--card", card, "--model", "h100", "--usage", "gpu_second=3600,gb_hour=730")
+    paid = run("meter", "till", "shop", *usage, "-k", "alice", "--json").json
+    assert paid["amount"] == "3270000000"
+    told = f"h100: 3,600 gpu_second at {hour}, 730 gb_hour at 0.10 USD for 730"
+    assert told in run("show", str(paid["receipt"]["sequence"]), *bob).out
+    assert "3,600 gpu_second, 730 gb_hour" in run("bill", "alice", "-k", "alice").out

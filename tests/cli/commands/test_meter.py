@@ -56,7 +56,7 @@ def test_meter_command_pays_for_usage(run: Run, offer: Offer) -> None:
     assert ran.exit_code == 0, ran.err
     assert ran.out.splitlines()[-1].startswith("till paid shop 2.00 USD; sequence number ")
     assert run(*line_of, "--used", f"{meter.hex()}=3").exit_code == 3
-    for wrong in ("2", f"{meter.hex()}=x", f"{meter.hex()}=0", "ab=2"):
+    for wrong in ("2", f"{meter.hex()}=x", f"{meter.hex()}=0", "=2"):
         assert run(*line_of, "--used", wrong).exit_code == 2, wrong
     place = f"{model.hex()}:{meter.hex()}"
     sign = ["quote", "make", "alice", "3", "USD", "--price", f"{place}=500000", "-k", "bob"]

@@ -123,7 +123,7 @@ def test_invalid_count_is_rejected(count: int) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["", "input", "input=", "input=-1", "input=1.5", "in=1", "input=1,input=1", "input=٣",
+    ["", "input", "input=", "input=-1", "input=1.5", "\x00=1", "input=1,input=1", "input=٣",
      f"input={1 << 64}", "input=" + "9" * 5_000],
 )  # fmt: skip
 def test_malformed_usage_text_is_rejected(text: str) -> None:
@@ -147,8 +147,8 @@ def test_a_meter_can_be_given_by_its_name() -> None:
 @pytest.mark.parametrize(
     ("given", "error", "said"),
     [
-        ({"prompt_tokens": 1}, InvalidArgument, "did you mean input"),
-        ({None: 1}, InvalidArgument, "Unknown meter 'None'"),
+        ({"gb,hour": 1}, InvalidArgument, "Invalid meter"),
+        ({None: 1}, InvalidArgument, "Invalid meter"),
         ({"input": 1, Meter.INPUT: 2}, InvalidArgument, "given twice"),
         ({"input": -1}, UsageRefused, "input=-1"),
     ],

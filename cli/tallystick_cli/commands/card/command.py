@@ -7,8 +7,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from tallystick.errors import InvalidArgument
-from tallystick.prices import ANY, ImportPolicy, Meter, Seller
-from tallystick.prices.time_windows import ALWAYS, Window
+from tallystick.prices import ANY, ImportPolicy, Seller
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard, provider_names
 from tallystick.resources.cards import DEFAULT_NOTICE_S
 from tallystick.resources.price_lists import NO_CARD, PublishedCard, models_of
@@ -33,10 +32,11 @@ from tallystick_cli.support.price_options import (
     format_instant,
     open_source,
 )
+from tallystick_cli.support.price_tables import listed_prices, price_data, price_table
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import NS_PER_S, CardId
 from tallystick_ledger.records import Flags, NameKind
-from tallystick_ledger.state_rows import CardRow, PriceLineRow
+from tallystick_ledger.state_rows import CardRow
 
 _NOTICE_HELP: Final = "Seconds until the price change takes effect. At least 60."
 
@@ -137,21 +137,21 @@ def publish(
         )
         cards = [read_card(opened, each.card.hex()) for each in made]
         prices = [(x, line) for x in cards for line in x.lines if not line.flags & Flags.SAME_AS]
-        table = Table(LINE_COLUMNS, [line_cells(opened, *each) for each in prices])
+        table = price_table(opened, prices)
     notes = unsafe_name_warnings(models) + gap_notes(book, card, models)
     notes += [] if later else change_notes(card, book.later(card, models), models)
-    report = _report_published(made, called or provider, left_out, notes)
-    report.data["prices"] = [line_data(*each) for each in prices]
+    count = sum(len(listed_prices(each, each.lines)) for each in cards)
+    report = _report_published(made, count, called or provider, left_out, notes)
+    report.data["prices"] = [price_data(*each) for each in prices]
     if model is None:
         report.data["left_out"] = sum(line.model == ANY for line in card.lines)
     options.print(replace(report, table=table))
 
 
 def _report_published(
-    made: list[PublishedCard], provider: str, left_out: list[str], notes: list[str]
+    made: list[PublishedCard], lines: int, provider: str, left_out: list[str], notes: list[str]
 ) -> Report:
     new = sum(each.is_new for each in made)
-    lines = sum(each.lines for each in made)
     dates = dict.fromkeys(format_instant(each.effective_from_ns) for each in made)
     facts = [("card", each.card.hex()) for each in made]
     facts += [("supersedes", each.supersedes.hex()) for each in made if each.supersedes != NO_CARD]
@@ -277,30 +277,28 @@ def show(
     card: Annotated[str, typer.Argument(help="ID of the rate card.")],
     model: Annotated[str, typer.Option(help="Show only the prices for this model.")] = "",
 ) -> None:
-    """Show a rate card and its prices, per million metered units."""
+    """Show a rate card and its prices."""
     with options.session() as opened:
         listed = read_card(opened, card)
-        lines = [line for line in listed.lines if model in ("", listed.text(line.model))]
-        table = [line_cells(opened, listed, line) for line in lines]
+        every = listed_prices(listed, listed.lines)
+        prices = [(x, line) for x, line in every if model in ("", x.text(line.model))]
+        table = price_table(opened, prices)
     now_ns = time.time_ns()
     options.report(
         {
             **_card_data(listed.row, now_ns),
             "provider": listed.provider,
-            "prices": [line_data(listed, line) for line in lines],
+            "prices": [price_data(*each) for each in prices],
         },
-        f"{len(lines)} of {listed.row.line_count} lines of {listed.provider}, "
+        f"{len(prices)} of {len(every)} lines of {listed.provider}, "
         f"{_status_label(listed.row, now_ns)}.",
         [
             ("card", listed.row.card.hex()),
             ("owner", listed.row.owner.hex()),
             ("from", format_instant(listed.row.effective_from_ns)),
         ],
-        Table(LINE_COLUMNS, table),
+        table,
     )
-
-
-LINE_COLUMNS: Final = ("model", "meter", "tier", "region", "above>", "window", "per million>")
 
 
 def read_card(opened: Session, card: str) -> ListedCard:
@@ -312,43 +310,6 @@ def read_card(opened: Session, card: str) -> ListedCard:
             advice="Run `tallystick card list` to see the published cards.",
         )
     return listed
-
-
-def line_cells(opened: Session, card: ListedCard, line: PriceLineRow) -> tuple[str, ...]:
-    """Formats a price line as table cells, in the order of `LINE_COLUMNS`."""
-    window = Window(line.window.start_minute, line.window.end_minute, line.window.weekdays)
-    if line.flags & Flags.SAME_AS:
-        whose = card.text(line.same_as)
-        price = "none" if whose == Meter.UNKNOWN.label else f"as {whose}"
-    elif line.flags & Flags.FREE:
-        price = "free"
-    else:
-        price = opened.format_amount(line.price, card.row.unit)
-    return (
-        card.text(line.model),
-        card.text(line.meter),
-        card.text(line.tier),
-        card.text(line.region),
-        str(line.above or ""),
-        "" if window == ALWAYS else str(window),
-        price,
-    )
-
-
-def line_data(card: ListedCard, line: PriceLineRow) -> dict[str, Any]:
-    """Returns a price line as JSON data."""
-    window = line.window
-    return {
-        "model": card.text(line.model),
-        "meter": card.text(line.meter),
-        "tier": card.text(line.tier),
-        "region": card.text(line.region),
-        "above": str(line.above),
-        "window": [window.start_minute, window.end_minute, window.weekdays],
-        "price": str(line.price),
-        "free": bool(line.flags & Flags.FREE),
-        "same_as": card.text(line.same_as) if line.flags & Flags.SAME_AS else None,
-    }
 
 
 def _card_data(row: CardRow, now_ns: int) -> dict[str, Any]:
