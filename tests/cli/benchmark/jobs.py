@@ -33,6 +33,11 @@ def as_provider(ledger, name, options=""):
     return command(f"{name} {ledger.account('provider')} -k provider {options}")
 
 
+def report(ledger, name, options=""):
+    period = "--from 2020-01-01 --to 2200-01-01"
+    return command(f"{name} --account {ledger.account('provider')} -k provider {period} {options}")
+
+
 def whole_history(ledger):
     return baseline(baselines.read_history, ledger.account("provider"))
 
@@ -93,18 +98,18 @@ def account_open(ledger):
 def first_statement(ledger):
     for each in ledger.directory.glob(f"{baselines.CACHE}*"):
         each.unlink()
-    yield as_provider(ledger, "statement"), whole_history(ledger)
+    yield report(ledger, "statement"), whole_history(ledger)
 
 
 @job
 def statement(ledger):
-    run(ledger, as_provider(ledger, "statement"))
-    yield as_provider(ledger, "statement"), baseline(baselines.group_cache)
+    run(ledger, report(ledger, "statement"))
+    yield report(ledger, "statement"), baseline(baselines.group_cache)
 
 
 @job
 def export(ledger):
-    words = as_provider(ledger, "export", "--format csv --out export --overwrite")
+    words = report(ledger, "export", "--format csv --out export --overwrite")
     tables = {name: ledger.directory / "export" / f"{name}.csv" for name in ("postings", "usage")}
     if not all(each.exists() for each in tables.values()):
         run(ledger, words)

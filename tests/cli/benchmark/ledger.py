@@ -1,28 +1,32 @@
 """Builds the benchmark's ledger: one provider's real calls, and a key for each customer."""
 
-import asyncio
 import json
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 
-from tests.client.statements.benchmark import provider_driver
 from tests.cluster.market import market
 
-from tallystick import Client, HistoryFilter, Kind, NameKind
+from tallystick import Client
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
+from tallystick_demo.data import TRACE_ROWS, load_usage
+from tallystick_ledger.records import Capture, CaptureSource, CardTerms, Reserve, ServedUsage
+from tallystick_loadtests.drivers.metered import HOLD_AMOUNT
 from tallystick_loadtests.rate_card_setup import INPUT_PRICE, OUTPUT_PRICE
-from tallystick_loadtests.send_schedule import Pacer
 
 TALLYSTICK = Path(sys.executable).with_name("tallystick")
 PERIOD_CALLS = 2_000
 FACTS = "benchmark.json"
-CALLERS = 1_024
+BATCH_CALLS = 500
+HOLD_NS = 3_600 * 10**9  # longer than the build
+SOURCE = CaptureSource.PROVIDER_REPORTED
 
 
 @dataclass(frozen=True)
@@ -54,13 +58,11 @@ def prepared(directory, calls):
 
 def build(directory, calls):
     customers = min(1_100, calls * 11 // 2_000)
-    with market(directory, customers, nodes=1, has_mandates=True) as (layout, population):
-        driver = provider_driver(layout, population, CALLERS)
-        asyncio.run(driver.run(Pacer(seconds=86_400, limit=calls)))
+    with market(directory, customers, nodes=1, has_mandates=True) as (_, population):
         provider = population.parties[-1]
         with Client.from_profile(directory, key=provider.signer) as client:
             unit = client.units.get(client.accounts.get(provider.accounts).unit)
-            since_ns = write_logs(client, provider.accounts, directory, calls)
+            since_ns = write_logs(directory, serve(client, population, calls), calls)
         write_profile(directory, population.parties, unit)
         for command in ("principal new treasury", "unit new USD --issuer treasury --exponent 2"):
             subprocess.run([TALLYSTICK, *command.split()], cwd=directory, check=True)
@@ -80,30 +82,43 @@ def write_profile(directory, parties, unit):
     book.save()
 
 
-def write_logs(client, account, directory, calls):
-    """Writes the provider's log of all calls and of the last period, and returns its start."""
-    wanted = HistoryFilter((Kind.RESERVE, Kind.CAPTURE))
-    meters = {each.text: each.id for each in client.names(NameKind.METER)}
-    started, count, since_ns = {}, 0, 0
-    entries = client.history(
-        account, wanted=wanted, oldest_first=True, page_size=1_000, with_conts=True
+def serve(client, population, calls):
+    """Places and captures holds under mandates, in batches. Yields each call's line of the log."""
+    *payers, provider = population.parties
+    offers, expires_ns = population.offers, time.time_ns() + HOLD_NS
+    holds = cycle(
+        Reserve(payer.accounts, provider.accounts, HOLD_AMOUNT, expires_ns, terms=terms)
+        for payer, mandate in zip(payers, population.mandates, strict=True)
+        for terms in [CardTerms(offers.cards, offers.model, mandate=mandate)]
     )
-    with (
-        (directory / "all.jsonl").open("w") as whole,
-        (directory / "period.jsonl").open("w") as last,
-    ):
-        for entry in entries:
-            if entry.kind is Kind.RESERVE:
-                started[entry.made], count = entry.timestamp_ns, count + 1
-                if count == calls - PERIOD_CALLS + 1:
-                    since_ns = entry.timestamp_ns
-                continue
-            capture = entry.record
-            used, at_ns = dict(capture.usage.lines), started.pop(capture.hold)
-            prompt, output = used.get(meters["input"], 0), used.get(meters["output"], 0)
-            assert capture.amount == prompt * INPUT_PRICE + output * OUTPUT_PRICE
+    requests = cycle(
+        (each.context_tokens, each.generated_tokens)
+        for each in load_usage(TRACE_ROWS)
+        if each.tokens
+    )
+    for _ in range(calls // BATCH_CALLS):
+        reserving, capturing = client.draft(), client.draft()
+        batch = [(reserving.add_creating(next(holds)), next(requests)) for _ in range(BATCH_CALLS)]
+        for hold, counts in batch:
+            lines = sorted(each for each in zip(offers.meters, counts, strict=True) if each[1])
+            amount = counts[0] * INPUT_PRICE + counts[1] * OUTPUT_PRICE
+            usage = ServedUsage(lines=tuple(lines))
+            capturing.add(Capture(hold, amount, SOURCE, final=True, usage=usage))
+        reserved, captured = (client.submit(each.seal()) for each in (reserving, capturing))
+        assert reserved.ok
+        assert captured.ok
+        for hold, (prompt, output) in batch:
             usage = {"prompt_tokens": prompt, "completion_tokens": output}
-            line = {"request_id": capture.hold.hex(), "time": at_ns, "status": 200, "usage": usage}
-            for file in (whole, last) if 0 < since_ns <= at_ns else (whole,):
-                print(json.dumps(line), file=file)
-    return since_ns
+            yield {"request_id": hold.hex(), "time": reserved.timestamp_ns, "usage": usage}
+
+
+def write_logs(directory, lines, calls):
+    """Writes the provider's log of all calls and of the last period, and returns its start."""
+    period = []
+    with (directory / "all.jsonl").open("w") as file:
+        for number, line in enumerate(lines):
+            print(json.dumps(line), file=file)
+            if number >= calls - PERIOD_CALLS:
+                period.append(line)
+    (directory / "period.jsonl").write_text("".join(f"{json.dumps(x)}\n" for x in period))
+    return period[0]["time"]
