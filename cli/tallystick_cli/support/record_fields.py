@@ -1,6 +1,6 @@
 """Converts record fields to JSON data and to `--raw` text."""
 
-from dataclasses import asdict, is_dataclass
+from dataclasses import fields, is_dataclass
 from enum import Enum
 from typing import Annotated, Any, Final, TypeAlias
 
@@ -43,7 +43,8 @@ def effect_json(effect: Effect) -> dict[str, Any]:
 def record_json(record: object) -> dict[str, Any]:
     if not is_dataclass(record) or isinstance(record, type):
         return {}
-    return _json_fields({name: value for name, value in asdict(record).items() if name != "cause"})
+    names = (each.name for each in fields(record) if each.name != "cause")
+    return _json_fields({name: getattr(record, name) for name in names})
 
 
 def _json_fields(values: dict[str, Any]) -> dict[str, Any]:
@@ -65,8 +66,8 @@ def _json_value(value: object) -> object:
         return value.name
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value) if value > 2**53 else value
-    if isinstance(value, dict):  # nested terms or usage
-        return _json_fields(value)
+    if is_dataclass(value):  # nested terms or usage
+        return record_json(value)
     if isinstance(value, tuple):
         return [_json_value(each) for each in value]
     return value

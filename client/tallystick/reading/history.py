@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 from tallystick.errors import InvalidArgument, ProtocolError
+from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.errors import LedgerError
@@ -166,7 +167,7 @@ class HistoryRecord:
         return self.made == object_id(ledger_id, principal, self.envelope_id, index)
 
 
-@lru_cache(1)  # callers access one entry's record several times before the next entry's
+@lru_cache(MAX_PAGE_RECORDS)  # callers pass over a page several times
 def _decode_record(data: bytes, conts: bytes) -> Record | Raw:
     return decode(data + conts) if conts else decode_head(data)
 

@@ -91,7 +91,12 @@ def parse_zone(name: str) -> tzinfo:
 
 
 def format_instant(at_ns: int, zone: tzinfo = UTC, form: str = "%Y-%m-%d %H:%M:%S") -> str:
-    return in_zone(at_ns, zone).strftime(form)
+    return _format_second(at_ns // NS_PER_S, zone, form)
+
+
+@lru_cache(16)  # a busy account has many records in each second
+def _format_second(second: int, zone: tzinfo, form: str) -> str:
+    return in_zone(second * NS_PER_S, zone).strftime(form)
 
 
 def in_zone(at_ns: int, zone: tzinfo = UTC) -> datetime:

@@ -274,11 +274,9 @@ class RecordWriter:
             return Table(
                 _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]
             )
-        if self.bills is not None:
-            self.bills.load_terms_from_history(self.account, records)
         shown: list[tuple[str, ...]] = []
         piped: list[tuple[str, ...]] = []
-        for record in records:
+        for record in self._with_terms(records):
             number, at_ns = str(record.sequence), record.timestamp_ns
             for line in self._lines(record):
                 phrase = line.phrase.what, line.phrase.amount, line.phrase.rest
@@ -297,6 +295,15 @@ class RecordWriter:
             explains_itself=True,
         )
 
+    def _with_terms(self, records: Sequence[HistoryRecord]) -> Iterator[HistoryRecord]:
+        """Loads the terms of one page at a time, whose records then need no second decoding."""
+        with tracking("describing the records") as track:
+            for start in range(0, len(records), MAX_PAGE_RECORDS):
+                page = records[start : start + MAX_PAGE_RECORDS]
+                if self.bills is not None:
+                    self.bills.load_terms_from_history(self.account, page)
+                yield from track(page, len(records))
+
     def _lines(self, record: HistoryRecord) -> Iterator[_HistoryLine]:
         """Yields the output lines for a record and its effects.
 
@@ -308,13 +315,15 @@ class RecordWriter:
             is_movement = record.kind in OF_RECORDS
             is_for_people = not effects or not record.ok or (is_movement and not is_split(record))
             yield _HistoryLine(_kind_name(record) or "", record.code.name, phrase, is_for_people)
-        why = format_reason(record.record, self.names) if record.ok and record.data else ""
+        if not effects:
+            return
+        decoded = readable_record(record)
+        why = format_reason(decoded, self.names) if record.ok else ""
         bill = ""
         if self.bills is not None and record.ok:
-            bill = self.bills.describe(readable_record(record), record.timestamp_ns)
-        estimate = ESTIMATE if is_estimate(readable_record(record)) else ""
-        charge = [f"for {bill}" if bill else "", estimate]
-        if capture := partial_capture(readable_record(record), effects):
+            bill = self.bills.describe(decoded, record.timestamp_ns)
+        charge = [f"for {bill}" if bill else "", ESTIMATE if is_estimate(decoded) else ""]
+        if capture := partial_capture(decoded, effects):
             price = self.names.money(capture.amount, self.names.unit_of(self.account))
             charge.insert(0, f"towards {call_price(capture, price)}")
         for effect in effects:
