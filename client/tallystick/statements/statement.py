@@ -63,8 +63,8 @@ class Flow:
     count: int = 0
     change: Columns = field(default_factory=Columns)
 
-    def after(self, posting: Posting) -> Self:
-        return type(self)(self.count + 1, self.change.after(posting))
+    def plus(self, other: Self) -> Self:
+        return type(self)(self.count + other.count, self.change.plus(other.change))
 
     def as_json(self) -> dict[str, Any]:
         return {"count": self.count, **self.change.as_json()}
@@ -84,13 +84,14 @@ class Consumed:
     debit: int = 0
     credit: int = 0
 
-    def after(self, usage: Usage) -> Self:
+    def after(self, usage: Usage, count: int = 1) -> Self:
+        """Adds a usage, which is the total of `count` charges."""
         debit, credit = self.debit, self.credit
         if usage.side is Side.DEBIT:
             debit += usage.quantity
         else:
             credit += usage.quantity
-        return type(self)(self.count + 1, debit, credit)
+        return type(self)(self.count + count, debit, credit)
 
 
 # A statement's groupings. A posting without a value is grouped under "".
@@ -178,20 +179,21 @@ class Statement:
         }
 
 
-def break_down(postings: Iterable[Posting]) -> dict[str, dict[str, Flow]]:
+def break_down(groups: Iterable[tuple[int, Posting]]) -> dict[str, dict[str, Flow]]:
+    """Adds up groups of like postings. Each is a count, and a posting with their total amount."""
     found: dict[str, dict[str, Flow]] = {name: {} for name in BREAKDOWNS}
-    nothing = Flow()
-    for posting in postings:
+    for count, total in groups:
+        flow = Flow(count, Columns().after(total))
         for name, key_of in BREAKDOWNS.items():
-            key = key_of(posting)
-            found[name][key] = found[name].get(key, nothing).after(posting)
+            key, flows = key_of(total), found[name]
+            flows[key] = flows[key].plus(flow) if key in flows else flow
     return {name: dict(sorted(flows.items())) for name, flows in found.items()}
 
 
-def sum_up(usages: Iterable[Usage]) -> dict[tuple[bytes, bytes], Consumed]:
+def sum_up(groups: Iterable[tuple[int, Usage]]) -> dict[tuple[bytes, bytes], Consumed]:
+    """Adds up groups of like usage. Each is a count, and a usage with their total quantity."""
     found: dict[tuple[bytes, bytes], Consumed] = {}
-    nothing = Consumed()
-    for usage in usages:
-        key = usage.model, usage.meter
-        found[key] = found.get(key, nothing).after(usage)
+    for count, total in groups:
+        key = total.model, total.meter
+        found[key] = found.get(key, Consumed()).after(total, count)
     return dict(sorted(found.items()))

@@ -80,7 +80,7 @@ def made() -> Statement:
         True,
         Columns(),
         Columns(0, 5),
-        break_down([charge]),
+        break_down([(1, charge)]),
         usage,
     )
 

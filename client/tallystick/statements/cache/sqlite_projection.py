@@ -23,13 +23,14 @@ from dataclasses import astuple, dataclass
 from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Final, Self
 
 from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.reading.history import AnyRecord, HistoryRecord
-from tallystick.reading.posting import Authority, Posting, Side
+from tallystick.reading.posting import Posting, Side
 from tallystick.statements.cache import _corrections, _layouts, _migrations, _sums
 from tallystick.statements.cache._booking import Batch
+from tallystick.statements.cache._postings import PeriodRows
 from tallystick.statements.cache._tables import Tables, not_kept
 from tallystick.statements.cache._third_parties import read_third_parties
 from tallystick.statements.statement import Columns, Statement, break_down, sum_up
@@ -65,18 +66,6 @@ DELETE FROM day WHERE account = :account AND day > :day;
 UPDATE day SET columns = :columns WHERE account = :account AND day = :day;
 UPDATE account SET resume_ns = :ns, next_sequence = 0, columns = :columns, checked_ns = 0
 WHERE account = :account
-"""
-_SELECT: Final = """
-SELECT sequence, part, timestamp_ns, occurred_at_ns, cause, side, pending, posted, amount,
-    authority, counterparty, origin, end_state, source, card, grant_id, model, envelope_id,
-    signer, reference, cited
-FROM posting WHERE account = ? AND timestamp_ns >= ? AND timestamp_ns < ?
-ORDER BY timestamp_ns, part
-"""
-_SELECT_USAGE: Final = """
-SELECT sequence, part, timestamp_ns, side, origin, model, tier, region, meter, quantity
-FROM usage WHERE account = ? AND timestamp_ns >= ? AND timestamp_ns < ?
-ORDER BY timestamp_ns, meter
 """
 _SELECT_GIVEN: Final = """
 SELECT DISTINCT counterparty FROM posting INDEXED BY posting_of_grant
@@ -374,20 +363,15 @@ class Projection:
 
     def postings(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Posting]:
         """Yields an account's postings in `[from_ns, to_ns)`, in order."""
-        self._require_postings(account, from_ns)
-        bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
-        for row in self._db.execute(_SELECT, (account, *bounds)):
-            yield _posting_from_row(row)
+        yield from self._period(account, from_ns, to_ns).postings()
 
     def usages(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Usage]:
         """Yields an account's usage in `[from_ns, to_ns)`, in order."""
+        yield from self._period(account, from_ns, to_ns).usages()
+
+    def _period(self, account: AccountId, from_ns: int, to_ns: int) -> PeriodRows:
         self._require_postings(account, from_ns)
-        bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
-        for row in self._db.execute(_SELECT_USAGE, (account, *bounds)):
-            sequence, part, timestamp_ns, side, origin, model, tier, region, meter, packed = row
-            quantity = int.from_bytes(packed, "big", signed=True)
-            ids = origin, model, tier, region, meter
-            yield Usage(sequence, part, timestamp_ns, Side(side), *ids, quantity)
+        return PeriodRows(self._db, account, min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
 
     def last_sequence(self, account: AccountId, before_ns: int) -> int:
         """Returns the sequence number of the last posting before a time, or 0."""
@@ -441,8 +425,8 @@ class Projection:
             (account, day),
         ).fetchone()
         columns = Columns() if row is None else _unpack_columns(row[0])
-        for posting in self.postings(account, day * DAY_NS, at_ns):
-            columns = columns.after(posting)
+        for _, total in self._period(account, day * DAY_NS, at_ns).posting_totals():
+            columns = columns.after(total)
         return columns
 
     def statement(
@@ -455,7 +439,7 @@ class Projection:
         with self.snapshot():
             state = self._require(account)
             is_all = to_ns >= state.resume_ns
-            flows = break_down(self.postings(account, from_ns, to_ns))
+            rows = self._period(account, from_ns, to_ns)
             return Statement(
                 account,
                 state.owner,
@@ -465,8 +449,8 @@ class Projection:
                 log_time_ns >= to_ns,
                 self.columns_at(account, from_ns),
                 state.columns if is_all else self.columns_at(account, to_ns),
-                flows,
-                sum_up(self.usages(account, from_ns, to_ns)),
+                break_down(rows.posting_totals()),
+                sum_up(rows.usage_totals()),
             )
 
     def passed(self, account: AccountId, since: Columns, from_ns: int) -> Iterator[Columns]:
@@ -485,41 +469,6 @@ class Projection:
             rows = self._db.execute(f"SELECT * FROM {table}")  # noqa: S608 - one of ours
             found += [(table, *row) for row in rows]
         return found
-
-
-def _posting_from_row(row: tuple[Any, ...]) -> Posting:
-    sequence, part, timestamp_ns, occurred, cause, side, pending, posted, amount, word, *rest = row
-    counterparty, origin, end_state, source, line, grant, model, *rest = rest
-    envelope_id, signer, reference, cited = rest
-    if cause in {"CLAIM", "PAY_CLAIM"}:
-        grant = b""  # releases up to 0.10.0 stored the claim's ID
-    return Posting(
-        sequence,
-        part,
-        timestamp_ns,
-        _decode_number(occurred),
-        cause,
-        Side(side),
-        pending,
-        posted,
-        _decode_number(amount),
-        Authority(word),
-        counterparty,
-        origin,
-        end_state,
-        source,
-        line,
-        grant,
-        model,
-        envelope_id,
-        signer,
-        _decode_number(reference),
-        cited,
-    )
-
-
-def _decode_number(data: bytes) -> int:
-    return int.from_bytes(data, "big")
 
 
 def _integer(value: int) -> int:
