@@ -2,8 +2,9 @@
 
 import csv
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cache
 from pathlib import Path
 from typing import Annotated, Final, TypeAlias
 
@@ -37,6 +38,7 @@ from tallystick_cli.support.history_cache import (
 )
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import CommandFailed
+from tallystick_cli.support.progress import Tracker, tracking
 from tallystick_cli.support.report_period import (
     AccountsOption,
     FromOption,
@@ -163,12 +165,16 @@ def export(
                 return
             job = _ExportJob(opened, kept, accounts, period, Path(out), reader, overwrite=overwrite)
             try:
-                with kept.snapshot():
-                    count, usage_count = job.write(kind, service, key_names, is_daily=daily)
+                with kept.snapshot(), tracking("writing rows") as track:
+                    count, usage_count = job.write(kind, service, key_names, track, is_daily=daily)
             except OSError as error:
                 raise ConfigurationError(f"Failed to write {out}: {error}.") from error
             why = job.why_no_charges() if kind is Format.FOCUS and not count else ""
     _report(options, kind, job.out, count, usage_count, why)
+
+
+def _tracked(of: Exported, track: Tracker) -> Exported:
+    return replace(of, postings=track(of.postings), usages=track(of.usages))
 
 
 def _report(
@@ -234,12 +240,12 @@ class _ExportJob:
     overwrite: bool = field(kw_only=True)
 
     def write(
-        self, kind: Format, service: str, key_names: Path | None = None, *, is_daily: bool
+        self, kind: Format, service: str, key_names: Path | None, track: Tracker, *, is_daily: bool
     ) -> tuple[int, int]:
         """Writes the export files, and returns the row counts of the main export and of the usage
         export.
         """
-        exported = list(self._iter_exports())
+        exported = [_tracked(each, track) for each in self._iter_exports()]
         of = self.opened, self.kept, self.accounts, self.period
         # An invoice names other grants row by row.
         grants = names_of_grants(*of, of_others=kind is not Format.INVOICE)
@@ -278,12 +284,11 @@ class _ExportJob:
                     own_accounts=bills.own_accounts,
                 )
                 return count, 0
-            owner_name = self.opened.book.principal_name
             count = finops_focus_export.write_focus(
                 paths[0],
                 exported,
                 names.account,
-                lambda principal: owner_name(PrincipalId(principal)),
+                names.principal,
                 names.name,
                 service,
                 provider_name=_ProviderNames(self.opened, names).name,
@@ -369,7 +374,7 @@ def _load_names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
     def principal(principal: bytes) -> str:
         return opened.book.principal_name(PrincipalId(principal))
 
-    return Names(account, principal, text)
+    return Names(account, cache(principal), text)
 
 
 class _ProviderNames:

@@ -18,7 +18,7 @@ from tests.client.statements.projections import END_NS, project
 
 from tallystick.errors import InvalidArgument
 from tallystick.reading.posting import Posting, Side
-from tallystick.statements.exports import finops_focus_export
+from tallystick.statements.exports import csv_files, finops_focus_export
 from tallystick.statements.exports.csv_files import Reader, write_csv, write_usage_csv
 from tallystick.statements.exports.export_rows import Exported, Names
 from tallystick.statements.exports.invoice import write_invoice
@@ -238,3 +238,12 @@ def test_invoice_rows_have_iso_dates_and_usage_totals(tmp_path: Path) -> None:
     ]
     assert sum(int(row["李雷-模型"]) for row in rows) == 1200
     assert datetime.fromisoformat(rows[0]["date"])
+
+
+def test_a_long_number_makes_its_whole_column_text_wherever_it_is(tmp_path, monkeypatch):
+    monkeypatch.setattr(csv_files, "_BATCH_ROWS", 2)
+    values = [1, None, 2, 3, -(10**15), 4, 5, "total", 1, True]
+    rows = [{"steps": each, "note": "=a\nb"} for each in values]
+    assert csv_files.write_rows(tmp_path / "rows.csv", ("steps", "note"), rows) == len(values)
+    expected = "".join(f'{"" if x is None else chr(9) + str(x)},"\'=a\nb"\n' for x in values)
+    assert (tmp_path / "rows.csv").read_text() == f"steps,note\n{expected}"

@@ -9,12 +9,14 @@ but the exact integers are next to them.
 
 import csv
 import shutil
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, tzinfo
 from enum import StrEnum
+from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import Final
+from types import NoneType
+from typing import Any, Final
 
 from tallystick.statements.exports.export_rows import (
     COLUMNS,
@@ -44,6 +46,9 @@ class Reader(StrEnum):
 
 
 _NAMELESS: Final = Names()
+_BATCH_ROWS: Final = 500
+# Equal values of one of these types have the same text.
+_PLAIN_TYPES: Final = frozenset({int, str, Decimal, NoneType})
 
 
 def write_csv(
@@ -92,17 +97,26 @@ def write_rows(
     path.parent.mkdir(parents=True, exist_ok=True)
     long = {name for name in columns if name.endswith("_ns")}
     delimiter = _delimiter(reader)
-    count = 0
+    count = untabbed_count = 0
+    remaining = iter(rows)
     before = frozenset(long)
     with atomic_replace(path) as new:
         with new.open("w", encoding=_encoding(reader), newline="") as file:
             writer = csv.writer(file, delimiter=delimiter, lineterminator="\n")
             writer.writerow(columns)
-            for row in rows:
-                writer.writerow([_format_cell(name, row[name], long, reader) for name in columns])
-                count += 1
-        if reader is not Reader.PROGRAM and long != before:
-            _rewrite_with_tabs(new, {columns.index(name) for name in long - before}, reader)
+            while batch := [*islice(remaining, _BATCH_ROWS)]:
+                long_count = len(long)
+                cells = [
+                    _format_column(name, [row[name] for row in batch], long, reader)
+                    for name in columns
+                ]
+                writer.writerows(zip(*cells, strict=True))
+                count += len(batch)
+                if len(long) > long_count:
+                    untabbed_count = count
+        if untabbed_count:
+            places = {columns.index(name) for name in long - before}
+            _rewrite_with_tabs(new, places, untabbed_count, reader)
     return count
 
 
@@ -113,6 +127,25 @@ def _encoding(reader: Reader) -> str:
 def _delimiter(reader: Reader) -> str:
     """Returns the delimiter. Excel expects a semicolon in decimal-comma locales."""
     return ";" if reader is Reader.EXCEL_COMMA else ","
+
+
+def _format_column(
+    name: str, values: Sequence[Any], long: set[str], reader: Reader
+) -> Iterable[object]:
+    """Formats some cells of a column. Most values repeat, so each is formatted only once."""
+    types = {*map(type, values)}
+    if types == {int}:
+        for extreme in (min(values), max(values)):
+            _format_cell(name, extreme, long, reader)
+        is_text = name in long and reader is not Reader.PROGRAM
+        return [f"\t{each}" for each in values] if is_text else values
+    texts: Iterable[str]
+    if len(types - {NoneType}) > 1 or not types <= _PLAIN_TYPES:
+        texts = [_format_cell(name, each, long, reader) for each in values]
+    else:
+        known = {each: _format_cell(name, each, long, reader) for each in {*values}}
+        texts = map(known.__getitem__, values)
+    return map(_with_tab, texts) if name in long and not name.endswith("_ns") else texts
 
 
 def _format_cell(name: str, value: object, long: set[str], reader: Reader) -> str:
@@ -133,9 +166,9 @@ def _format_cell(name: str, value: object, long: set[str], reader: Reader) -> st
     return f"\t{text}" if name in long else text
 
 
-def _rewrite_with_tabs(path: Path, places: set[int], reader: Reader) -> None:
-    """Rewrites the CSV file with a tab before each cell in the given columns, so that spreadsheets
-    do not round them.
+def _rewrite_with_tabs(path: Path, places: set[int], row_count: int, reader: Reader) -> None:
+    """Puts a tab before the given columns' cells in the first rows of a CSV file, which were
+    written before a long number was seen in them.
     """
     encoding, delimiter = _encoding(reader), _delimiter(reader)
     with (
@@ -149,12 +182,12 @@ def _rewrite_with_tabs(path: Path, places: set[int], reader: Reader) -> None:
         rows = csv.reader(before, delimiter=delimiter)
         writer = csv.writer(after, delimiter=delimiter, lineterminator="\n")
         writer.writerow(next(rows))
-        writer.writerows(_prefix_with_tabs(rows, places))
+        for row in islice(rows, row_count):
+            for place in places:
+                row[place] = _with_tab(row[place])
+            writer.writerow(row)
+        shutil.copyfileobj(before, after)
 
 
-def _prefix_with_tabs(rows: Iterable[list[str]], places: set[int]) -> Iterator[list[str]]:
-    for row in rows:
-        yield [
-            f"\t{cell}" if place in places and cell and not cell.startswith("\t") else cell
-            for place, cell in enumerate(row)
-        ]
+def _with_tab(cell: str) -> str:
+    return f"\t{cell}" if cell and not cell.startswith("\t") else cell

@@ -14,6 +14,7 @@ Both tables end with human-readable columns: local time, decimal amounts and nam
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
+from functools import lru_cache
 from typing import Any, Final
 
 from tallystick.reading.posting import Authority, Posting, Side
@@ -128,12 +129,15 @@ def usage_row_of(of: Exported, usage: Usage) -> Row:
 
 def readable_row_of(of: Exported, posting: Posting, names: Names, zone: tzinfo = UTC) -> Row:
     """Returns a posting's human-readable columns: local time, decimals and names."""
-    exact = row_of(of, posting)
-    amounts = ("amount", "posted", "pending_debits", "pending_credits")
+    pending = posting.pending * posting.amount
+    is_debit = posting.side is Side.DEBIT
     return {
         "time": format_instant(posting.timestamp_ns, zone),
         "time_zone": str(zone),
-        **{name: decimal_text(exact[f"{name}_steps"], of.exponent) for name in amounts},
+        "amount": decimal_text(posting.amount, of.exponent),
+        "posted": decimal_text(posting.posted_change, of.exponent),
+        "pending_debits": decimal_text(pending if is_debit else 0, of.exponent),
+        "pending_credits": decimal_text(0 if is_debit else pending, of.exponent),
         "account_name": names.account(of.account),
         "owner_name": names.principal(of.owner),
         "counterparty_name": names.account(posting.counterparty) if posting.counterparty else "",
@@ -161,6 +165,7 @@ class Decimal(str):
     __slots__ = ()
 
 
+@lru_cache(64)  # a row and its neighbours repeat their amounts
 def decimal_text(steps: int, exponent: int) -> str:
     """Formats an amount in minor units as an exact decimal, such as `12.5`.
 
