@@ -60,6 +60,7 @@ class CampaignGuard:
         self._chain = chain
         self._writes = writes
         self._handled_change = 0
+        self._start_term = core.status().term
 
     def is_allowed(self, stale_guard: StaleReplicaGuard | None, log_end: LogEnd) -> bool:
         """Returns whether this node may campaign: False while a committed membership change is not
@@ -75,6 +76,16 @@ class CampaignGuard:
         ):
             return False
         return not 0 < self._chain.next_change <= self._writes.commit_index
+
+    def has_nobody_to_wait_for(self, term: int) -> bool:
+        """Returns whether this node has just started as the only voter, and has seen no election.
+
+        A membership change in its log may have added a voter, which may be leading by now.
+        """
+        if term != self._start_term or self._chain.next_change:
+            return False
+        status = self._core.status()
+        return status.role == RaftRole.FOLLOWER and [*status.voters] == [status.id]
 
     def on_committed(self, role: RaftRole) -> None:
         """Stops campaigning when a membership change is committed."""

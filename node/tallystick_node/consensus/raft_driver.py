@@ -230,6 +230,8 @@ class Consensus:
             self._stale_guard, self.log_end
         )
         self._core.allow_campaigns(may_campaign)
+        if may_campaign and self._campaign_guard.has_nobody_to_wait_for(self._reported_role.term):
+            self._core.campaign()
         # followers keep ticking, so their leader lease expires
         if takes_part or self._core_role != RaftRole.LEADER:
             self._core.tick()

@@ -551,3 +551,12 @@ def test_chain_rejects_gaps_and_overwriting_applied_entries() -> None:
     chain.discard_below(6)
     assert chain.entry_at(5) is None
     assert chain.floor == 6
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_only_a_sole_voter_campaigns_at_its_first_tick(net: Net, is_alone: bool) -> None:
+    founder = net[1].shell
+    for voters in ({1, 2}, {1})[: 1 + is_alone]:
+        founder.change_members(voters, set())
+    net.tick()
+    assert (founder.role is Role.LEADER) == is_alone
