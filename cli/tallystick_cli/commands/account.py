@@ -1,25 +1,35 @@
 """`tallystick account`: commands that open, inspect and manage accounts."""
 
-from itertools import product
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from tallystick.building.draft import build
-from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
+from tallystick.errors import ConfigurationError, InvalidArgument, OutcomeUnknown, TallystickError
+from tallystick.keys.keyfile import Signer
 from tallystick.profile import find_key, find_profile
+from tallystick.results import Receipt
 from tallystick.texts.address_book import account_name_for
 from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.text_files import write_text
+from tallystick_cli.commands.account_reads import read_accounts
+from tallystick_cli.support.account_journal import AccountJournal, account_journal
 from tallystick_cli.support.address_book import AccountEntry, ReplaceOption, require_name
 from tallystick_cli.support.formatting import counted, join_names
-from tallystick_cli.support.options import ConfirmedOptions, Options, receipt_data, session
+from tallystick_cli.support.options import (
+    ConfirmedOptions,
+    Options,
+    receipt_data,
+    session,
+    signer_of,
+)
 from tallystick_cli.support.output import CommandFailed, Table, json_amounts, json_fields
-from tallystick_cli.support.session import Session, read_accounts
+from tallystick_cli.support.progress import progress
+from tallystick_cli.support.session import Session
 from tallystick_cli.support.several_names import is_list, split_names
-from tallystick_ledger.ids import AccountId
-from tallystick_ledger.records import Suspend, SuspendOperation
+from tallystick_ledger.ids import AccountId, UnitId
+from tallystick_ledger.records import Account, AccountOperation, Suspend, SuspendOperation
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
 app = typer.Typer(no_args_is_help=True, help="Open, show, freeze and close accounts.")
@@ -58,19 +68,27 @@ def open_account(
     if name and len(units) > 1:
         raise InvalidArgument("Accounts in several units cannot share a --name.")
     keys = [_key_of(owner, options, unit) for owner in owners] if owners else [options.key]
-    if len(units) > 1:
-        with session(options.profile, keys[0]) as opened:
-            for each in units:  # so that a misspelt unit opens no account
-                opened.book.save_unit(each)
+    if name:
+        require_name(name)
     made: list[dict[str, Any]] = []
-    try:
-        for key, each in product(keys, units):
-            made.append(_open(options.profile, key, each, name))
-    except TallystickError:
-        if made:
-            note = f"Opened {join_names([each['name'] for each in made])}, and then stopped:"
-            typer.echo(for_terminal(note), err=True)
-        raise
+    with session(options.profile, keys[0], sends=True) as opened:
+        for each in units:  # so that a misspelt unit opens no account
+            if len(units) > 1 or opened.book.symbol(opened.book.unit(each)):
+                opened.book.save_unit(each)
+        opened.book.save()  # a read-only profile must fail before an account exists
+        with account_journal(opened) as journal, progress("opening accounts") as update:
+            try:
+                for index, key in enumerate(keys):
+                    update(index, len(keys))
+                    signer = signer_of(options.profile, key) if index else opened.client.signer
+                    made.extend(_open(opened, journal, signer, each, name) for each in units)
+            except TallystickError:
+                if made:
+                    names = join_names([each["name"] for each in made])
+                    typer.echo(for_terminal(f"Opened {names}, and then stopped:"), err=True)
+                raise
+            finally:
+                opened.book.save()
     options.report(
         made[0] if len(made) == 1 else {"accounts": made},
         f"Opened {join_names([each['name'] for each in made])}.",
@@ -98,30 +116,49 @@ def _key_of(owner: str, options: Options, unit: str) -> Path:
     return key
 
 
-def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[str, Any]:
-    """Opens one account for the signer's principal and returns the result as JSON data."""
-    if name:
-        require_name(name)
-    with session(profile, key, sends=True) as opened:
-        unit_id = opened.book.unit(unit)
-        symbol = opened.book.symbol(unit_id) and opened.book.save_unit(unit)
-        if not name:
-            owner = opened.client.signer.name
-            if not owner or not symbol:
-                raise InvalidArgument("Missing account name.", advice="Add --name NAME.")
-            name = require_name(account_name_for(owner, symbol))
-        if name in opened.book.accounts:
-            raise InvalidArgument(f"Account {name} already exists in the address book.")
-        opened.book.save()  # a read-only profile must fail before the account exists
-        created = opened.client.accounts.open(unit_id)
-        opened.book.accounts[name] = AccountEntry(created.id, symbol)
-        opened.book.save()
+def _open(
+    opened: Session, journal: AccountJournal, signer: Signer, unit: str, name: str
+) -> dict[str, Any]:
+    """Opens one account for the signer's principal and returns the result as JSON data.
+
+    If a killed command has opened the account, it is only named, and has no receipt.
+    """
+    unit_id = opened.book.unit(unit)
+    symbol = opened.book.symbol(unit_id)
+    if not (name or (signer.name and symbol)):
+        raise InvalidArgument("Missing account name.", advice="Add --name NAME.")
+    name = name or require_name(account_name_for(signer.name, symbol))
+    if name in opened.book.accounts:
+        raise InvalidArgument(f"Account {name} already exists in the address book.")
+    noted = [account for account, noted_name in journal.earlier.items() if noted_name == name]
+    rows = opened.client.accounts.get_many(noted, signer=signer) if noted else []
+    own = (x.account for x in rows if x and (x.owner, x.unit) == (signer.principal, unit_id))
+    account, receipt = next(own, None), None
+    if account is None:
+        account, receipt = _send_opening(opened, journal, signer, unit_id, name)
+    opened.book.accounts[name] = AccountEntry(account, symbol)
     return {
         "name": name,
-        "account": created.hex,
+        "account": account.hex(),
         "unit": unit_id.hex(),
-        "receipt": receipt_data(created.receipt),
+        "receipt": None if receipt is None else receipt_data(receipt),
     }
+
+
+def _send_opening(
+    opened: Session, journal: AccountJournal, signer: Signer, unit: UnitId, name: str
+) -> tuple[AccountId, Receipt]:
+    draft = opened.client.draft(signer)
+    account = AccountId(draft.add_creating(build(Account, AccountOperation.OPEN, unit)))
+    journal.append({name: account})
+    try:
+        receipt = opened.client.submit(draft.seal(atomic=True))
+        receipt.require_ok()
+    except TallystickError as error:
+        if not isinstance(error, OutcomeUnknown):
+            journal.discard(account)
+        raise
+    return account, receipt
 
 
 @app.command("import")
@@ -263,7 +300,7 @@ def list_accounts(options: Options) -> None:
     with options.session() as opened:
         names = list(opened.book.accounts)
         ids = [opened.book.accounts[name].id for name in names]
-        rows = opened.client.accounts.get_many(ids) if options.key else read_accounts(opened, ids)
+        rows = opened.client.accounts.get_many(ids) if options.key else read_accounts(opened, names)
         found = [(name, row) for name, row in zip(names, rows, strict=True) if row is not None]
         missing, noted = len(names) - len(found), {*ids}
         found += [

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Sequence
+from functools import cache, partial
 from typing import Annotated
 
 import typer
@@ -161,10 +162,11 @@ def _owner_selector(of_key: str, of_account: str, of_principal: str) -> str | Ow
     """Returns the selector for a signing key of the principal that owns the limited key or
     account.
     """
+    principal_in = cache(partial(keyring.key_principal, text=of_key))
 
     def owns(opened: Session, signer: Signer) -> bool:
         if of_key:
-            return keyring.key_principal(opened.directory, of_key) == signer.principal
+            return principal_in(opened.directory) == signer.principal
         return bool(of_principal) and opened.book.principal(of_principal) == signer.principal
 
     return of_account or owns

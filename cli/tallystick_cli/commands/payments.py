@@ -8,7 +8,6 @@ from typing import Annotated, Any
 import typer
 
 from tallystick.errors import InvalidArgument
-from tallystick.keys.keyfile import Signer
 from tallystick_cli.commands import cross_ledger
 from tallystick_cli.commands.payout import command as payout
 from tallystick_cli.support.amounts import AmountCommand, ParsedAmount
@@ -24,9 +23,9 @@ from tallystick_cli.support.options import (
 )
 from tallystick_cli.support.output import Report
 from tallystick_cli.support.posted_records import amount_posted
-from tallystick_cli.support.session import Owns, Session, owns_account
+from tallystick_cli.support.session import Owns, Session, issuer_matcher
 from tallystick_cli.support.several_names import report_each, split_names
-from tallystick_ledger.ids import AccountId, UnitId, issuance_account
+from tallystick_ledger.ids import AccountId, UnitId
 
 issue_app = typer.Typer(help="Issue new units.")
 burn_app = typer.Typer(help="Destroy units you issued.")
@@ -283,12 +282,9 @@ def _parse_amount(
 
 
 def _issuer_matcher(account: str, words: Sequence[str], unit: str) -> Owns:
-    def owns(opened: Session, signer: Signer) -> bool:
+    def find_unit(opened: Session) -> UnitId | None:
         typed = [opened.book.units[word].id for word in words if word in opened.book.units]
         noted = opened.cached_unit(opened.book.account(account))
-        unit_id = opened.book.unit(unit) if unit else next(iter(typed), noted)
-        if unit_id is None:
-            return False
-        return owns_account(opened, signer, issuance_account(unit_id))
+        return opened.book.unit(unit) if unit else next(iter(typed), noted)
 
-    return owns
+    return issuer_matcher(find_unit)

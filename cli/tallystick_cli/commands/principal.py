@@ -1,5 +1,6 @@
 """`tallystick principal`: commands that register and list principals."""
 
+from collections import defaultdict
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -206,10 +207,10 @@ def list_principals(profile: ProfileOption = None, as_json: JsonOption = False) 
     with session(profile, as_json=as_json) as opened:
         principals = opened.book.principals
         held = list(keyring.local_keys(opened.directory))
-    keys = {
-        name: [each.name for each in held if each.content.principal == principal]
-        for name, principal in principals.items()
-    }
+    owned = defaultdict[PrincipalId | None, list[str]](list)
+    for each in held:
+        owned[each.content.principal].append(each.name)
+    keys = {name: owned[principal] for name, principal in principals.items()}
     Report(
         {
             "principals": [

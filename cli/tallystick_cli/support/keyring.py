@@ -5,8 +5,9 @@ records its principal but not its scope, so the key with the same name as its pr
 `tallystick principal new` created, is preferred over the principal's other keys.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -31,10 +32,15 @@ class LocalKey:
     content: KeyFile
 
 
-def local_keys(directory: Path) -> Iterator[LocalKey]:
-    """Yields the readable key files in `keys/`, except channel keys."""
-    for path in sorted((directory / KEYS_DIRECTORY).glob("*.key")):
-        if path.name.startswith(CHANNEL_PREFIX):
+def local_keys(directory: Path, first: Iterable[str] = ()) -> Iterator[LocalKey]:
+    """Yields the readable key files in `keys/`, except channel keys.
+
+    Those named in `first` come first, and then the others by name.
+    """
+    paths = {path.name: path for path in (directory / KEYS_DIRECTORY).glob("*.key")}
+    for name in chain((f"{each}.key" for each in first), sorted(paths)):
+        path = paths.pop(name, None)
+        if path is None or name.startswith(CHANNEL_PREFIX):
             continue
         try:
             yield LocalKey(path.stem, path, read_key_file(path))

@@ -7,8 +7,8 @@ it is stored next to the profile.
 
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Final, TypeAlias
 
@@ -26,7 +26,7 @@ from tallystick_cli.support import keyring
 from tallystick_cli.support.address_book import AddressBook, load_book
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.output import Report, Table
-from tallystick_cli.support.session import Owns, Session, find_signer, owner_matcher
+from tallystick_cli.support.session import Owns, Session, SoleOwner, find_signer, owner_matcher
 from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId
 from tallystick_ledger.signing.keys import ExternalKey
 
@@ -182,16 +182,13 @@ def session(
     found = find_profile(profile)
     directory = Path() if found is None else found.parent
     book = load_book(directory)
-    with ExitStack() as stack:
-        client = stack.enter_context(_open(profile, key or _stand_in(profile, sends=sends)))
+    with _open(profile, key or _stand_in(profile, sends=sends)) as client:
         if sends:
             client.status(deadline_s=_REACHABLE_WITHIN_S)
         opened = Session(client, book, directory, asks=not (yes or as_json))
         signer = None if key or owner is None else _owners_key(opened, owner, sends=sends)
         if signer is not None and not _signs_for(client, signer):
-            client = stack.enter_context(Client.from_profile(profile, key=signer))
-            if sends:
-                client.status(deadline_s=_REACHABLE_WITHIN_S)  # also fetches the ledger's time
+            client._connection.signers.switch_to(signer)  # noqa: SLF001 - to keep the connection
             opened = Session(client, book, directory, asks=opened.asks)
             if not as_json:
                 typer.echo(for_terminal(f"Using the key {signer.name}."), err=True)
@@ -278,6 +275,15 @@ def _open(profile: Path | None, key: Path | None) -> Client:
         return Client.from_profile(profile, key=signer)
 
 
+def signer_of(profile: Path | None, key: Path | None) -> Signer:
+    """Returns the signer that a session with this key would have."""
+    with suppress(ConfigurationError):  # the ledger may know the key's principal
+        if signer := load_profile(profile).read_signer(key):
+            return signer
+    with _open(profile, key) as client:
+        return client.signer
+
+
 def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | None:
     """Returns the local key of the principal that owns the command's target, or None if there
     is none or the default key can make the read.
@@ -296,19 +302,23 @@ def _find_unlocked(opened: Session, owns: Owns) -> Signer | None:
     """
     errors = []
 
-    def plain_key_owns(opened: Session, signer: Signer) -> bool:
-        return not isinstance(signer.key, ExternalKey) and owns(opened, signer)
+    def is_plain(signer: Signer) -> bool:
+        return not isinstance(signer.key, ExternalKey)
 
     def protected_key_owns(opened: Session, signer: Signer) -> bool:
         try:
             if isinstance(signer.key, EncryptedKey):
                 signer.key.unlock()  # before a request's deadline starts
-            return isinstance(signer.key, ExternalKey) and owns(opened, signer)
+            return owns(opened, signer)
         except ConfigurationError as error:
             errors.append(error)
             return False
 
-    found = find_signer(opened, plain_key_owns) or find_signer(opened, protected_key_owns)
+    protected: Owns = protected_key_owns
+    if isinstance(owns, SoleOwner):
+        protected = replace(owns, owns=protected_key_owns)
+    found = find_signer(opened, owns, is_plain)
+    found = found or find_signer(opened, protected, lambda signer: not is_plain(signer))
     if found is None and errors:
         raise errors[0]
     return found

@@ -6,7 +6,7 @@ the principal that owns the object a command acts on.
 
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import chain
@@ -39,6 +39,20 @@ _MANY_KEYS: Final = 750
 
 Owns: TypeAlias = Callable[["Session", Signer], bool]
 """A predicate: whether a signer's principal owns the object a command acts on."""
+
+
+@dataclass(frozen=True, slots=True)
+class SoleOwner:
+    """An `Owns` that only one principal satisfies, so that keys can be tried in any order.
+
+    `likely` returns the names of the principals to try first.
+    """
+
+    owns: Owns
+    likely: Callable[["Session"], Iterable[str]] = lambda _: ()
+
+    def __call__(self, opened: "Session", signer: Signer) -> bool:
+        return self.owns(opened, signer)
 
 
 TwoSided: TypeAlias = HoldRow | ChannelRow | ClaimRow
@@ -82,7 +96,7 @@ class Session:
             return
         self._loaded.update(wanted, ["noted"])
         try:
-            for signer in chain([None], _signers(self)):
+            for signer in chain([None], local_signers(self)):
                 found = self.client.units.load(
                     *units, with_own=with_own, signer=signer, deadline_s=deadline_s
                 )
@@ -103,7 +117,7 @@ class Session:
             return
         self._loaded.add(symbol)
         try:
-            row = self.client.units.get(symbol, signer=next(_signers(self), None))
+            row = self.client.units.get(symbol, signer=next(local_signers(self), None))
         except InvalidArgument:
             return
         if row is not None:
@@ -283,17 +297,36 @@ def owns_account(opened: Session, signer: Signer, account: AccountId) -> bool:
     return row is not None and row.owner == signer.principal
 
 
+def owner_in(account_name: str) -> str:
+    """Returns the OWNER of a name such as OWNER.UNIT. Only the ledger can confirm it."""
+    return account_name.rpartition(".")[0] or account_name
+
+
 def owner_matcher(account: AccountId) -> Owns:
-    return lambda opened, signer: owns_account(opened, signer, account)
-
-
-def issuer_matcher(unit: str) -> Owns:
-    """Returns a predicate that matches keys of a unit's issuer. The unit is given by symbol or
-    ID.
-    """
-    return lambda opened, signer: owns_account(
-        opened, signer, issuance_account(opened.book.unit(unit))
+    return SoleOwner(
+        lambda opened, signer: owns_account(opened, signer, account),
+        lambda opened: [owner_in(opened.book.account_name(account))],
     )
+
+
+def issuer_matcher(unit: str | Callable[[Session], UnitId | None]) -> Owns:
+    """Returns a predicate that matches keys of a unit's issuer.
+
+    The unit is given by symbol or ID, or by a function that finds it.
+    """
+
+    def find(opened: Session) -> UnitId | None:
+        return opened.book.unit(unit) if isinstance(unit, str) else unit(opened)
+
+    def owns(opened: Session, signer: Signer) -> bool:
+        found = find(opened)
+        return found is not None and owns_account(opened, signer, issuance_account(found))
+
+    def likely(opened: Session) -> list[str]:
+        row = (found := find(opened)) and try_read(lambda: opened.client.units.get(found), None)
+        return [opened.book.principal_name(row.issuer)] if row else []
+
+    return SoleOwner(owns, likely)
 
 
 def party_matcher(
@@ -313,38 +346,25 @@ def party_matcher(
         accounts = [row.payer_account, row.payee_account] if of_payer is None else sides[of_payer]
         return any(owns_account(opened, signer, account) for account in accounts)
 
-    return owns
+    return owns if of_payer is None else SoleOwner(owns)
 
 
-def read_accounts(opened: Session, accounts: Sequence[AccountId]) -> list[AccountRow | None]:
-    """Fetches accounts, trying each local key until all of them have been read.
-
-    The entry is None for an account that no key can read.
-    """
-    rows: list[AccountRow | None] = [None] * len(accounts)
-    asked: set[PrincipalId] = set()
-    for signer in _signers(opened):
-        if None not in rows:
-            break
-        if signer.principal in asked:
-            continue
-        try:
-            seen = opened.client.accounts.get_many(accounts, signer=signer)
-        except AccessDenied:
-            continue
-        asked.add(signer.principal)
-        rows = [new if row is None else row for row, new in zip(rows, seen, strict=True)]
-    return rows
-
-
-def find_signer(opened: Session, owns: Owns) -> Signer | None:
-    """Returns the first local key that satisfies `owns`, or None.
+def find_signer(
+    opened: Session, owns: Owns, is_usable: Callable[[Signer], bool] = lambda _: True
+) -> Signer | None:
+    """Returns the first usable local key that satisfies `owns`, or None.
 
     Tries the client's own key first, then the keys next to the profile.
     """
+
+    def first_names() -> Iterator[str]:
+        if isinstance(owns, SoleOwner):
+            yield from owns.likely(opened)
+            yield from [*opened.book.principals]  # sellers are registered before their customers
+
     strangers: set[PrincipalId] = set()
-    for signer in _signers(opened):
-        if signer.principal in strangers:
+    for signer in local_signers(opened, first_names()):
+        if signer.principal in strangers or not is_usable(signer):
             continue
         try:
             if owns(opened, signer):
@@ -356,17 +376,21 @@ def find_signer(opened: Session, owns: Owns) -> Signer | None:
     return None
 
 
-def _signers(opened: Session) -> Iterator[Signer]:
-    """Yields the client's key, then each principal's main key, then the other keys."""
+def local_signers(opened: Session, first: Iterable[str] = ()) -> Iterator[Signer]:
+    """Yields the client's key, then each principal's main key, then the other keys.
+
+    The main keys begin with those of the principals named in `first`.
+    """
     with suppress(ConfigurationError):
         yield opened.client.signer
     others = []
-    for held in local_keys(opened.directory):
+    for held in local_keys(opened.directory, first):
         principal = held.content.principal
         if principal is None:
             continue
         signer = Signer(held.content.key, principal, held.name)
-        if held.name == opened.book.principal_name(principal):
+        is_named = opened.book.principals.get(held.name) == principal  # faster than the search
+        if is_named or held.name == opened.book.principal_name(principal):
             yield signer
         else:
             others.append(signer)

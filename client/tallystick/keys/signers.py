@@ -123,6 +123,10 @@ class Signers:
         if self._default is not None and old.public_key == self._default.public_key:
             self._default = self.get(Signer(key, old.principal, old.name))
 
+    def switch_to(self, signer: Signer) -> None:
+        """Makes `signer` sign all envelopes and reads from now on."""
+        self._default, self._read_key, self.read_principal = self.get(signer), None, None
+
     def principal_of(self, public_key: PublicKey) -> PrincipalId | None:
         key = self.key_of(public_key)
         return None if key is None else self._principals.get(key)

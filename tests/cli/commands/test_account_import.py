@@ -11,7 +11,7 @@ from tallystick.texts.address_book import FILE_NAME, AddressBook, load_book
 from tallystick_cli.commands.account_import import command
 from tallystick_cli.commands.account_import.earlier import import_key
 from tallystick_cli.commands.account_import.file import read_customers
-from tallystick_cli.commands.account_import.opening import JOURNAL_NAME
+from tallystick_cli.support.account_journal import JOURNAL_NAME
 from tallystick_cli.support.amount_files.cells import FileUnit
 
 __all__ = ["cluster", "market", "run"]

@@ -18,9 +18,10 @@ from tallystick_cli.commands.account_import.file import (
 )
 from tallystick_cli.commands.account_import.opening import (
     CUSTOMERS_PER_ENVELOPE,
-    journal,
     open_accounts,
+    recover,
 )
+from tallystick_cli.support.account_journal import AccountJournal, account_journal
 from tallystick_cli.support.amount_files.cells import FileUnit
 from tallystick_cli.support.amount_files.problems import require_valid
 from tallystick_cli.support.formatting import counted
@@ -44,7 +45,8 @@ def import_file(options: ConfirmedOptions, path: Path, unit: str, overdraft: str
         limit = opened.parse_in_unit([overdraft], unit_id, "The accounts hold").steps
         file = read_customers(path, measure)
         require_valid(path, file.problems, NOTHING_IMPORTED)
-        with journal(opened) as journal_path:
+        with account_journal(opened) as journal:
+            recover(opened, journal)
             earlier = find_imported(opened, unit_id, file)
             due = [row for row in file.rows if row.name not in earlier]
             _check_debts(file, due, limit, measure)
@@ -53,7 +55,7 @@ def import_file(options: ConfirmedOptions, path: Path, unit: str, overdraft: str
             opened.book.save()  # a read-only address book must fail before the accounts exist
             if due:
                 _confirm(options, opened, due, measure)
-                _open_all(opened, journal_path, due, measure, limit)
+                _open_all(opened, journal, due, measure, limit)
         accounts = [opened.book.accounts[row.name].id for row in file.rows]
         limits = [row.credit_limit for row in opened.client.accounts.get_many(accounts) if row]
     _report(options, file.rows, due, limits, measure)
@@ -99,14 +101,18 @@ def _confirm(
 
 
 def _open_all(
-    opened: Session, journal_path: Path, due: Sequence[CustomerRow], measure: FileUnit, limit: int
+    opened: Session,
+    journal: AccountJournal,
+    due: Sequence[CustomerRow],
+    measure: FileUnit,
+    limit: int,
 ) -> None:
     unit, done = opened.book.unit(measure.symbol), 0
     try:
         with progress("importing") as update:
             while rows := due[done : done + CUSTOMERS_PER_ENVELOPE]:
                 update(done, len(due))
-                _name(opened, open_accounts(opened, journal_path, unit, rows, limit), measure)
+                _name(opened, open_accounts(opened, journal, unit, rows, limit), measure)
                 done += len(rows)
     except TallystickError as error:
         at_least = "at least " if isinstance(error, OutcomeUnknown) else ""

@@ -4,6 +4,7 @@ import os
 import time
 from dataclasses import replace
 from enum import StrEnum
+from functools import cache, partial
 from pathlib import Path
 from typing import Annotated
 
@@ -477,7 +478,8 @@ def _status_label(row: KeyRow) -> str:
 
 def _owner_matcher(which: str) -> Owns:
     """Returns a predicate that matches signers whose principal owns the key `which`."""
-    return lambda opened, signer: keyring.key_principal(opened.directory, which) == signer.principal
+    principal_in = cache(partial(keyring.key_principal, text=which))
+    return lambda opened, signer: principal_in(opened.directory) == signer.principal
 
 
 def _owner_name(opened: Session, held: KeyFile) -> str:
