@@ -30,6 +30,7 @@ _NAMES: Final = {
     "tallystick.client": "BlockingStream Client",
     "tallystick.building.draft": "Draft",
     "tallystick.building.envelopes": "Stored",
+    "tallystick.building.usage_events": "UsageEvent",
     "tallystick.environment": "Environment",
     "tallystick.errors": """
         AccessDenied AccountNotFound AccountRefused AlreadyExists AmbiguousKey ArchiveUnavailable

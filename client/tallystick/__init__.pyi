@@ -4,6 +4,7 @@ from tallystick.async_client import AsyncClient as AsyncClient
 from tallystick.building.draft import Draft as Draft
 from tallystick.building.envelopes import Stored as Stored
 from tallystick.building.references import reference_number as reference_number
+from tallystick.building.usage_events import UsageEvent as UsageEvent
 from tallystick.client import BlockingStream as BlockingStream
 from tallystick.client import Client as Client
 from tallystick.cross_ledger.introductions import Introduction as Introduction

@@ -100,6 +100,7 @@ class BlockingPayments(Blocking[Payments]):
     find_many = blocking(Payments.find_many)
     exchange = blocking(Payments.exchange)
     meter = blocking(Payments.meter)
+    meter_many = blocking(Payments.meter_many)
     refund = blocking(Payments.refund)
     reprice = blocking(Payments.reprice)
 

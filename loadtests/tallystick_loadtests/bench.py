@@ -80,6 +80,7 @@ def bench(
       metered  a hold and its priced capture through the SDK; starts after a minute
       mandates the same from 512 tasks, with holds under mandates and batch_holds
       unbatched 128 connections; each hold and each capture is its own message
+      events   `meter_many` with 10,000 usage events a call; starts after a minute
       bulk     envelopes of 8,190 transfers over one stream
       packed   signed transfers of 256 payers, 2,730 per message, over one stream
       unary    one signed transfer per call, 64 calls in flight

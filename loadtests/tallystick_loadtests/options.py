@@ -29,7 +29,7 @@ RateOption = Annotated[
     typer.Option(
         min=1,
         help="Send this many transfers per second instead of as many as possible. Not available "
-        "for the lone, clients, balances, history, watches and unbatched profiles.",
+        "for the lone, clients, balances, history, watches, unbatched and events profiles.",
         rich_help_panel=_LOAD,
     ),
 ]

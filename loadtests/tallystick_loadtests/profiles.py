@@ -25,6 +25,9 @@ METER_RECORDS: Final = 3
 CLIENT_COUNT: Final = 64
 UNBATCHED_CLIENTS: Final = 128
 CONSUMERS: Final = 10_000
+# The usage events in a call of `meter_many`, and the accounts that they charge.
+BATCH_EVENTS: Final = 10_000
+EVENT_ACCOUNTS: Final = 2_000
 # The records in a page of history.
 PAGE_RECORDS: Final = 100
 # The idle watchers, and the accounts that each of them follows.
@@ -50,6 +53,7 @@ class Profile(StrEnum):
     METERED = "metered"
     MANDATES = "mandates"
     UNBATCHED = "unbatched"
+    EVENTS = "events"
 
 
 # The same load over the SDK's direct connections, gRPC streams and unary gRPC calls, and
@@ -117,6 +121,7 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.METERED: Shape(CONSUMERS + 1, 1, 1, 64, 512, 0, 1),
     Profile.MANDATES: Shape(CONSUMERS + 1, 1, 1, 512, 512, 0, 1),
     Profile.UNBATCHED: Shape(CONSUMERS + 1, 1, 1, UNBATCHED_CLIENTS, 0, 24_000, 1),
+    Profile.EVENTS: Shape(1, EVENT_ACCOUNTS + 1, BATCH_EVENTS, 1, 0, 0),
 }
 
 
@@ -124,4 +129,6 @@ def operation_of(profile: str) -> str:
     """Returns what a profile's rates count."""
     if profile in CALL_PROFILES:
         return "call"
+    if profile == Profile.EVENTS:
+        return "event"
     return "read" if profile in READ_PROFILES else "transfer"

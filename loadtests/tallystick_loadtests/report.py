@@ -76,6 +76,7 @@ class Report:
     leader_cpu_us_per_transfer: float | None = None
     rtt_ms: int | None = None
     leader_thread_us_per_call: float | None = None
+    rows_per_client_cpu_s: dict[str, int] | None = None
 
     def as_json(self) -> dict[str, object]:
         """Returns the object that `--json` prints, omitting fields that are None."""
@@ -150,6 +151,7 @@ def make_report(
         leader_cpu_us_per_transfer=leader_cpu_us,
         rtt_ms=settings.rtt_ms or None,
         leader_thread_us_per_call=thread_us,
+        rows_per_client_cpu_s=outcome.rows_per_cpu_s,
     )
 
 
@@ -165,7 +167,7 @@ def print_report(report: Report, console: Console) -> None:
         console.print(_tokens_line(report.tokens_per_day), highlight=False)
     latency_ms = report.latency_ms
     rate = f"{report.transfers_per_s:,.0f} transfers/s in {report.envelopes_per_s:,.0f} envelopes/s"
-    if report.profile in (*READ_PROFILES, *CALL_PROFILES):
+    if report.profile in (*READ_PROFILES, *CALL_PROFILES, Profile.EVENTS):
         rate = f"{report.transfers_per_s:,.0f} {operation_of(report.profile)}s/s"
     console.print(
         f"{rate}, p50 {latency_ms['p50']} ms, p99 {latency_ms['p99']} ms, lost {report.lost}"

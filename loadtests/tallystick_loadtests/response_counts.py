@@ -41,6 +41,7 @@ class Outcome:
         ids: Ids of the acknowledged envelopes that the SDK created.
         elapsed_s: Time from the first message to the last response.
         interruptions: Number of resent messages and reopened streams.
+        rows_per_cpu_s: The rows that each kind of batch takes per second of the client's CPU time.
     """
 
     latencies_ms: list[float] = field(default_factory=list)
@@ -53,6 +54,7 @@ class Outcome:
     ids: list[EnvelopeId] = field(default_factory=list)
     elapsed_s: float = 0.0
     interruptions: int = 0
+    rows_per_cpu_s: dict[str, int] | None = None
 
     @property
     def refused(self) -> int:

@@ -36,6 +36,7 @@ from tallystick_loadtests.distance.network import Network
 from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
 from tallystick_loadtests.drivers.clients import ClientsDriver, UnbatchedDriver
+from tallystick_loadtests.drivers.events import EventsDriver
 from tallystick_loadtests.drivers.metered import MeteredDriver
 from tallystick_loadtests.drivers.reads import ReadsDriver, WatchedDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
@@ -68,6 +69,7 @@ _STREAMED: Final = frozenset(Profile) - {
     Profile.UNARY,
     Profile.CALLERS,
     Profile.LONE,
+    Profile.EVENTS,
     *CALL_PROFILES,
     *CLIENT_PROFILES,
     *READ_PROFILES,
@@ -208,6 +210,8 @@ class Session:
                     plan = with_channels(plan, PAYEES, funds // 2)
                 if profile is Profile.USAGE:
                     plan = with_cards(plan, PAYEES)
+                if profile is Profile.EVENTS:
+                    plan = with_cards(plan, 1)
                 if profile is Profile.MANDATES:
                     plan = with_mandates(plan)
                 submit_plan(layout, plan)
@@ -318,6 +322,11 @@ class Session:
             return ReadsDriver(target, self.population, self.profile, on_connected)
         if self.profile is Profile.UNARY:
             return UnaryDriver(target, messages, window)
+        return self._sdk_driver(target, window, on_connected)
+
+    def _sdk_driver(
+        self, target: TargetCluster, window: int, on_connected: Callable[[], None]
+    ) -> Driver:
         if self.profile in CALL_PROFILES:
             mandates = self.population.mandates
             metered = MeteredDriver(
@@ -326,6 +335,8 @@ class Session:
             on_connected()  # its keys are ready
             return metered
         generator = random.Random()  # noqa: S311 - not a secret
+        if self.profile is Profile.EVENTS:
+            return EventsDriver(target, self.population.parties[0], generator, on_connected)
         return CallerDriver(
             target, self.population.parties, window, generator, len(self.acknowledged.ids)
         )

@@ -266,6 +266,16 @@ def test_unbatched_profile_sends_two_envelopes_for_each_call(run: Run) -> None:
     assert 0 < figures["leader_thread_us_per_call"] < figures["leader_cpu_us_per_transfer"]
 
 
+def test_events_profile_compares_the_two_kinds_of_batch(run: Run) -> None:
+    """Slow, because a card needs a minute's notice."""
+    ran = run("--nodes", "1", "--profile", "events", "--seconds", "1", "--json")
+    assert ran.exit_code == 0, ran.stderr
+    figures = json.loads(ran.stdout)
+    assert figures["refused"] == figures["lost"] == 0 < figures["transfers_per_s"]
+    methods = "meter_many", "transfer_many"
+    assert set(figures["rows_per_client_cpu_s"]) == {*methods, *(f"{x}_repeats" for x in methods)}
+
+
 def _check_tokens(tokens: dict[str, float], requests_per_s: float) -> None:
     packed = files("tallystick_demo.data").joinpath("azure-llm-2023-conv.csv.gz").read_bytes()
     rows = [line.split(",") for line in gzip.decompress(packed).decode().splitlines()][1:]

@@ -47,13 +47,14 @@ async def send_batch(
     atomic: bool = False,
     adaptive: bool = False,
     keys: Sequence[Reference] = (),
+    finds_repeats: bool = True,
 ) -> BatchResult:
     """Submits each item of `envelopes`, which are encoded records, in an envelope of its own.
 
     An envelope is dated only shortly before it can be sent, so that it does not expire in the
     queue. After a failure, no further envelope is started. `adaptive` cuts the items, whose records
     must then be independent, to fit the path. `keys` has each row's idempotency key, as the caller
-    spelled it.
+    spelled it. Without `finds_repeats`, a row whose key was used is left as KEY_USED.
 
     Raises:
         BatchInterrupted: An envelope failed, and some rows may have been paid.
@@ -72,6 +73,8 @@ async def send_batch(
         except TallystickError as error:
             failures.append(error)
             return BatchPart(indexes, error)
+        if not finds_repeats:
+            return BatchPart(indexes, receipt)
         finder = connection.key_finder(payer.principal, payer, deadline_s)
         own_keys = keys[first_row : first_row + len(indexes)]
         # The nodes' responses are several times as large as the rows. Together on a thin link, the

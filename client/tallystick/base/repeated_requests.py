@@ -3,7 +3,7 @@
 Two requests are the same if their kind, accounts, amount and terms are equal. Times, nonces,
 signatures and a channel's voucher key do not count, because each attempt may compute new ones.
 A hold with the default overrun policy, CAP, also repeats one with REJECT. The time of use
-counts only between two DATED charges.
+counts only between two DATED charges, and a charge's mandate does not count.
 """
 
 from dataclasses import fields, is_dataclass, replace
@@ -39,8 +39,10 @@ def is_same_request(one: Record, other: Record) -> bool:
         one = replace(one, key=other.key)
     if isinstance(one, Reserve) and isinstance(other, Reserve):
         one = _with_policy_of(one, other)
-    if isinstance(one, Meter) and isinstance(other, Meter) and _are_two_events(one, other):
-        return False
+    if isinstance(one, Meter) and isinstance(other, Meter):
+        if _are_two_events(one, other):
+            return False
+        one = replace(one, mandate=other.mandate)
     if one == other:
         return True
     # Attaching a quote is optional. A quote's ID depends on its nonce, so the quotes themselves are
@@ -85,6 +87,16 @@ async def with_original(error: RecordRefused, record: Record, finder: KeyFinder)
 def compared(rejection: RecordRefused, record: Record, original: KeyLookup) -> ReferenceUsed:
     """Returns the error for a record whose idempotency key `original` has used."""
     is_same = None if original.record is None else is_same_request(record, original.record)
+    return key_used_error(rejection, original, is_same, is_usage=isinstance(record, Meter))
+
+
+def key_used_error(
+    rejection: RecordRefused, original: KeyLookup, is_same: bool | None, *, is_usage: bool
+) -> ReferenceUsed:
+    """Returns the error for a used key. `is_same` is None if the requests cannot be compared.
+
+    A usage can be the same event although its request differs, as after a change of prices.
+    """
     kind = ReferenceConflict if is_same is False else ReferenceUsed
     error = kind(Code.REFERENCE_USED, rejection.index, 0, rejection.receipt)
     error.original, error.same_request = original, is_same
@@ -93,6 +105,12 @@ def compared(rejection: RecordRefused, record: Record, original: KeyLookup) -> R
         False: ("for a different request", "If this is really a new payment, give it a new key."),
         None: ("which is in an unreachable archive", "Check that record before you pay again."),
     }[is_same]
+    if is_usage and is_same is False:
+        error.advice = (
+            f"See `tallystick show {original.sequence}`. If it charged this event, perhaps at "
+            "other prices, do not charge it again. If not, two events share this key: correct "
+            "their sender."
+        )
     reason = f"The idempotency key was already used by record {original.sequence}, {relation}."
     error.say(reason, is_alone=True)
     return error
@@ -107,6 +125,8 @@ def with_spelling(error: ReferenceUsed, key: Reference) -> ReferenceUsed:
     spelling = f"Several spellings, such as {key!r}, count as the key {reference_number(key)}."
     ambiguous.say(f"{error.reason} {spelling}", is_alone=True)
     ambiguous.advice = "This request was not paid. Give it a key that starts with a letter."
+    if error.original and isinstance(error.original.record, Meter):  # it may be the same event
+        ambiguous.advice = error.advice
     return ambiguous
 
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeAlias, cast
 from uuid import UUID
 
 from tallystick.errors import InvalidArgument
-from tallystick_ledger.limits import MAX_U128
+from tallystick_ledger.limits import ID_BYTES, MAX_U128
 
 _DOMAIN: Final = b"tallystick/reference/v1\0"
 # The spellings of an integer that `--reference` accepts: 7, 007, +7, 1_000, 7.0.
@@ -55,6 +55,22 @@ def reference_number(reference: Reference) -> int:
 def _hash(reference: bytes) -> int:
     digest = hashlib.sha256(_DOMAIN + reference).digest()
     return int.from_bytes(digest[:16], "big") | _TOP_BIT
+
+
+def tag_id(tag: Reference) -> bytes:
+    """Returns the `end_user` field that stores a tag, which is all zeros for 0 or "".
+
+    A tag is spelled and hashed like a reference.
+
+    Raises:
+        InvalidArgument: The tag is negative, out of range or of another type.
+    """
+    number = 0 if tag == "" else cast("object", reference_number(tag))
+    if not isinstance(number, int) or not 0 <= number <= MAX_U128:
+        raise InvalidArgument(
+            f"Invalid tag: {tag!r}.", advice="Use a string such as job-17, or a positive integer."
+        )
+    return number.to_bytes(ID_BYTES, "little")
 
 
 def key_number(key: Reference) -> int:

@@ -27,7 +27,8 @@ class RowOutcome:
 
     Attributes:
         status: Whether the row was paid.
-        sequence: The sequence number of the record that paid the row, or None.
+        sequence: The sequence number of the record that paid the row. None if it was not paid, or
+            was a usage event that costs nothing.
         original: The lookup of the row's key, if an earlier call paid the row.
         error: The reason, unless the row was paid.
     """
@@ -39,7 +40,7 @@ class RowOutcome:
 
     @property
     def replayed(self) -> bool:
-        """Whether an earlier call paid the row."""
+        """Whether an earlier call or row paid the row."""
         return self.original is not None
 
 
@@ -87,14 +88,20 @@ def rows_of(parts: Iterable[BatchPart]) -> tuple[RowOutcome, ...]:
 class BatchResult(list[Receipt]):
     """The receipts of a batch's envelopes, and the outcome of each row."""
 
-    def __init__(self, receipts: Iterable[Receipt] = (), parts: Sequence[BatchPart] = ()) -> None:
+    def __init__(
+        self,
+        receipts: Iterable[Receipt] = (),
+        parts: Sequence[BatchPart] = (),
+        *,
+        rows: tuple[RowOutcome, ...] = (),
+    ) -> None:
         super().__init__(receipts)
-        self._parts = parts
+        self._parts, self._rows = parts, rows
 
     @cached_property
     def rows(self) -> tuple[RowOutcome, ...]:
         """The outcome of each row, in order."""
-        return rows_of(self._parts)
+        return self._rows or rows_of(self._parts)
 
 
 class BatchInterrupted(OutcomeUnknown):

@@ -63,9 +63,11 @@ class ModelPrices:
         self._tables: dict[tuple[object, ...], PriceTable] = {}
 
     def price(
-        self, usage: Usage, tier: str, region: str, terms: CardTerms, at_ns: int
+        self, usage: Usage, tier: str, region: str, terms: CardTerms | None, at_ns: int
     ) -> tuple[int, bytes]:
-        """Returns the cost and the encoding of a usage, for a hold that was created at `at_ns`.
+        """Returns the cost and the encoding of a usage, at the prices of `at_ns`.
+
+        `terms` are those of the hold, if there is one.
 
         Raises:
             Unpriced: The card has no price for part of the usage.
@@ -107,8 +109,10 @@ class ModelPrices:
 
 
 def _check_permitted(
-    terms: CardTerms, ids: ServedUsage | PriceTable, tier: str, region: str
+    terms: CardTerms | None, ids: ServedUsage | PriceTable, tier: str, region: str
 ) -> None:
+    if terms is None:
+        return
     if ids.tier in (terms.tiers or _ANY) and ids.region in (terms.regions or _ANY):
         return
     place = " in ".join(filter(None, (tier, region)))

@@ -1,7 +1,7 @@
-"""The two records of a metered call, in a form that is cheap to build and to encode.
+"""The records that charge for usage, in a form that is cheap to build and to encode.
 
-Each class produces the same bytes as the ledger's record class of its kind. That class also
-validates any unusual value, so the errors are the same too.
+Each form produces the same bytes as the ledger's record class of its kind. For the two records of
+a hold, that class also validates any unusual value, so the errors are the same too.
 """
 
 import struct
@@ -29,6 +29,7 @@ from tallystick_ledger.records import (
     Destination,
     Flags,
     Kind,
+    Meter,
     Reserve,
     ReserveMode,
     SignedQuote,
@@ -46,6 +47,8 @@ _CONT: Final = int(Kind.CONT)
 _pack_cont: Final = struct.Struct(f"<H6x{CONT_PAYLOAD_BYTES}s{NONCE_BYTES}s").pack
 _pack_reserve: Final = Reserve.LAYOUT.whole.pack
 _pack_capture: Final = Capture.LAYOUT.whole.pack
+_pack_meter: Final = Meter.LAYOUT.whole.pack
+_KEYED_AND_DATED: Final = int(Flags.UNIQUE | Flags.DATED)
 # By the identity of the terms, which an entry keeps alive. Hashing them costs as much as encoding.
 _ENCODED_TERMS: Final[dict[int, tuple[CardTerms, ReserveMode, bytes]]] = {}
 
@@ -171,6 +174,41 @@ class PricedCapture:
             nonces,
         )
         return head + conts
+
+
+def meter_record_count(content: bytes) -> int:
+    return 1 + continuation_records.cont_count(len(content))
+
+
+def encode_dated_meter(
+    payer: AccountId,
+    payee: AccountId,
+    amount: int,
+    key: int,
+    occurred_at_ns: int,
+    content: bytes,
+    nonces: bytes,
+) -> bytes:
+    """Encodes a `Meter` with an idempotency key and the prices of its time, from valid values.
+
+    `content` is the card, the model, the mandate, the tag and the encoded usage.
+    """
+    conts = _encode_conts(content, nonces)
+    head = _pack_meter(
+        Meter.KIND,
+        _KEYED_AND_DATED,
+        len(conts) // RECORD_BYTES,
+        CaptureSource.PROVIDER_REPORTED,
+        False,  # by_quote
+        payer,
+        payee,
+        amount.to_bytes(_U128_BYTES, "little"),
+        key.to_bytes(_U128_BYTES, "little"),
+        occurred_at_ns,
+        sha256(CONT_DOMAIN + conts).digest(),
+        nonces,
+    )
+    return head + conts
 
 
 def _encode_conts(content: bytes, nonces: bytes) -> bytes:

@@ -11,9 +11,7 @@ Invariants:
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypedDict
 
-from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import quote_as_card
 from tallystick.base.repeated_requests import first_result
@@ -25,30 +23,21 @@ from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage
 from tallystick.reading.price_comparison import ListedCard
-from tallystick.resources.accounts import Accounts
-from tallystick.resources.cards import Cards
+from tallystick.resources._seller_prices import ReadArguments, Seller, mandated_cards, read_card
+from tallystick.resources._stated_usage import StatedUsage, read_texts, wait_for_clock_s
 from tallystick.resources.names import Names
-from tallystick.resources.rows import Rows
 from tallystick.results import Receipt
-from tallystick.texts.escaping import for_shell
 from tallystick.texts.hexadecimal import bytes_of
-from tallystick.texts.timestamps import format_instant
 from tallystick.transport.retry import TimeLeft
-from tallystick_ledger.codes import Code
-from tallystick_ledger.config.toml_json_parsing import did_you_mean
 from tallystick_ledger.ids import (
     NO_ID,
-    NS_PER_S,
     AccountId,
     CardId,
     MandateId,
     NameId,
-    PrincipalId,
     TimestampNs,
-    UnitId,
 )
 from tallystick_ledger.records import CaptureSource, Meter, ServedUsage
-from tallystick_ledger.state_rows import MandateRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,12 +77,10 @@ class Metering:
         try:
             return await self.connection.send(record, self.signer, self.time.left_s)
         except RecordRefused as error:
-            early_s = (record.occurred_at_ns - error.receipt.timestamp_ns) / NS_PER_S
-            left_s = self.time.left_s
-            can_wait = early_s <= limits.MAX_EARLY_USAGE_S and (left_s is None or early_s < left_s)
-            if error.refusal is not Code.USAGE_TOO_EARLY or not can_wait:
+            wait_s = wait_for_clock_s(error, record.occurred_at_ns, self.time.left_s)
+            if wait_s is None:
                 raise
-        await asyncio.sleep(early_s + limits.EARLY_USAGE_MARGIN_S)
+        await asyncio.sleep(wait_s)
         return await self.connection.send(record, self.signer, self.time.left_s)
 
     @property
@@ -168,35 +155,18 @@ class Metering:
         return None
 
     async def _matches(self, record: Meter) -> bool:
-        """Returns whether a record agrees with all that the caller gave, by name or by ID.
-
-        A record has only IDs, so their names are read from the ledger. NO_ID has no name, and
-        stands for the standard tier or for no region. An omitted amount or card matches any.
-        """
-        served = record.usage
-        ids = {record.model, served.tier, served.region, *dict(served.lines)} - {NO_ID}
-        names = await Names(self.connection).get(sorted(ids), **self._reading)
-        texts = {each: name.text for each, name in names.items()}
-        is_same_usage = self.usage == served
-        if isinstance(self.usage, Usage):
-            is_same_usage = (
-                {x.label: count for x, count in self.usage}
-                == {texts.get(x): count for x, count in served.lines}
-                and (self.tier or STANDARD) == texts.get(served.tier, STANDARD)
-                and self.region == texts.get(served.region, "")
-            )
-        are_dated = self._is_dated and record.is_dated
+        """Returns whether a record agrees with all that the caller gave."""
+        dated_at_ns = self.occurred_at_ns if self._is_dated else 0
+        usage = self._model_text, self.usage, self.tier, self.region
+        stated = StatedUsage(self.payer, self.payee, *usage, dated_at_ns)
         return (
-            is_same_usage
-            and (self.payer, self.payee) == (record.payer_account, record.payee_account)
-            and self._model_text in (texts.get(record.model), record.model.hex())
-            and self.amount in (None, record.amount)
+            self.amount in (None, record.amount)
             and (self.prices is None or _id_of(self.prices) == record.card)
-            and (not are_dated or self.occurred_at_ns == record.occurred_at_ns)
+            and stated.matches(record, await read_texts(self.connection, [record], self._reading))
         )
 
     @property
-    def _reading(self) -> "_Reading":
+    def _reading(self) -> ReadArguments:
         return {"signer": self.signer, "deadline_s": self.time.left_s}
 
     async def _card(self) -> ListedCard:
@@ -210,86 +180,19 @@ class Metering:
             names, card_id = Names(connection), _id_of(prices)
             return await quote_as_card(names, card_id, prices.signed, self.signer, self.time.left_s)
         if prices is None and self.mandate != NO_ID:
-            (row,) = await Rows(connection).get(MandateRow, [self.mandate], **self._reading)
-            prices = row.card if row and row.card != NO_ID else None
-        if prices is None:
-            return await self._card_in_effect()
-        card = await Cards(connection).read(prices, **self._reading)
-        if card is None:
-            raise InvalidArgument(
-                f"Rate card {prices.hex()} not found.", advice="See `tallystick card list`."
-            )
-        return card
-
-    async def _card_in_effect(self) -> ListedCard:
-        """Returns the seller's only rate card for the model at the time of prices.
-
-        Raises:
-            InvalidArgument: There is no such card in the accounts' unit, or there are several.
-        """
-        seller, unit = await self._seller_and_unit()
-        at_ns = self._priced_at_ns
-        listing = await Cards(self.connection).compare(
-            models=[self._model_text], providers=[seller], at_ns=at_ns, **self._reading
-        )
-        cards = [
-            each.card
-            for each in listing.offers
-            if unit in (None, each.card.row.unit) and each.card.row.is_effective(at_ns)
-        ]
-        if len(cards) == 1:
-            return cards[0]
-        when = f" at {format_instant(at_ns)} UTC" if self._is_dated else ""
-        advice = "Choose one from `tallystick card list` with --card."
-        raise InvalidArgument(
-            f"{self.connection.ids.known.principal_name(seller)} has {len(cards) or 'no'} rate "
-            f"cards in effect{when} for {self._model_text!r} in this account's unit.",
-            advice=advice if cards else await self._missing_card_advice(seller, unit),
-        )
-
-    async def _missing_card_advice(self, seller: PrincipalId, unit: UnitId | None) -> str:
-        """Explains why the seller has no card in effect for the model in `unit` (None for any).
-
-        The card may take effect later or be in another unit, or the model may be misspelled.
-        """
-        model, cards = self._model_text, Cards(self.connection)
-        offers = (await cards.compare(providers=[seller], **self._reading)).offers
-        in_unit = [each for each in offers if unit in (None, each.card.row.unit)]
-        if starts := [x.card.row.effective_from_ns for x in in_unit if x.model_text == model]:
-            start = f"{format_instant(min(starts))} UTC"
-            if self._is_dated:
-                return f"Its present card applies from {start}, and cannot price earlier usage."
-            return f"Its card takes effect at {start}. Try again then."
-        owner = for_shell(self.connection.ids.known.principal_name(seller))
-        listing = f"See `tallystick card list --owner {owner}`."
-        if any(each.model_text == model for each in offers):
-            return f"It sells this model only in another unit. {listing}"
-        near = did_you_mean(model, [each.model_text for each in in_unit]) or "."
-        return f"It sells no model of this name{near} {listing}"
-
-    async def _seller_and_unit(self) -> tuple[PrincipalId, UnitId | None]:
-        """Returns the owner of the payee's account, and the accounts' unit if it can be read.
-
-        A payer cannot read another's account, so the owner is then taken from the account's name,
-        `OWNER.UNIT`. A wrong guess is safe: the ledger refuses a card of anybody but the owner.
-        """
-        accounts = Accounts(self.connection)
-        payer, payee = await accounts.get_many([self.payer, self.payee], **self._reading)
-        if payee is not None:
-            return payee.owner, payee.unit
-        book = self.connection.ids.known
-        name = book.account_name(self.payee)
-        if seller := book.principals.get(name.rpartition(".")[0]):
-            return seller, None if payer is None else payer.unit
-        raise InvalidArgument(
-            f"Cannot find the prices of {name}: its owner is unknown.",
-            advice="Pass either --card or --quote.",
-        )
-
-
-class _Reading(TypedDict):
-    signer: Signer | None
-    deadline_s: float | None
+            cards = await mandated_cards(connection, [self.mandate], self._reading)
+            prices = cards.get(self.mandate)
+        if prices is not None:
+            return await read_card(connection, prices, self._reading)
+        model, at_ns = self._model_text, self._priced_at_ns
+        seller = await Seller.of(connection, self.payer, self.payee, self._reading)
+        selling = await seller.cards(model, at_ns, self._reading)
+        try:
+            return seller.card_at(selling, model, at_ns)
+        except InvalidArgument as error:
+            if not selling:
+                error.advice = await seller.unsold_model_advice(model, self._reading)
+            raise
 
 
 def _id_of(prices: CardId | Quote) -> CardId:

@@ -5,14 +5,14 @@
 
 `meter` pays for usage at the prices of a published rate card or a quote. It computes the amount
 unless you state one, and the ledger rejects any other. If the cost is not known in advance, use a
-hold instead.
+hold instead. `meter_many` charges a batch of usage events.
 
 `refund` and `reprice` identify the original transfer, capture, METER or voucher by its sequence
 number, from a receipt or the history. They add new records and never modify old ones. A payment's
 refunds, repricings and accepted disputes cannot add up to more than the payment.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from tallystick.base.batches import send_batch
@@ -20,6 +20,7 @@ from tallystick.building.draft import build, require_amount
 from tallystick.building.references import Reference, resolve_reference
 from tallystick.building.transfer_batches import TransferColumns, distinct_key_numbers, key_numbers
 from tallystick.building.transfer_fast_path import fast_path_transfer
+from tallystick.building.usage_events import UsageEvent
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.errors.batches import BatchResult
 from tallystick.errors.key_lookups import KeyLookup
@@ -382,6 +383,40 @@ class Payments(Resource):
             end_user,
         )
         return await metering.pay()
+
+    async def meter_many(
+        self,
+        events: Iterable[UsageEvent],
+        payee_account: AccountId | str,
+        *,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> BatchResult:
+        """Charges each usage event once, at the prices of its time of use.
+
+        Events may come late, in any order and more than once. A bad event fails only its own row.
+        The call waits for events that are up to a minute ahead of the ledger's clock.
+
+        Args:
+            events: The events. The call needs memory for all of them.
+            payee_account: The account to credit. Its owner's rate cards price the events.
+            signer: A key of the accounts' owner, or of the payee if the events name mandates. Each
+                principal has its own idempotency keys, so always use the same principal.
+            deadline_s: Timeout in seconds for each request.
+
+        Returns:
+            The envelopes' receipts, and in `rows` each event's outcome. An event is settled if its
+            row has no `error`: it was charged, was charged before (`replayed`), or costs nothing.
+            If `error.retryable` is true, as after an outage or for a low balance, send the same
+            event again later. Otherwise somebody must look at it.
+
+        Raises:
+            TallystickError: This call charged nothing, for example because no node responded.
+        """
+        from tallystick.resources._usage_batch import UsageBatch  # noqa: PLC0415 - see `meter`
+
+        batch = UsageBatch(self._connection, self._ids.account(payee_account), signer, deadline_s)
+        return await batch.charge(list(events))
 
     async def refund(
         self,
