@@ -7,6 +7,7 @@ succeeded. This avoids creating up to 8,190 objects per envelope.
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from tallystick.errors.base import BY_CODE, TallystickError
@@ -76,8 +77,8 @@ class Receipt:
 
     @property
     def results(self) -> tuple[RecordResult, ...]:
-        """The results of all records, in order. Each access builds a new tuple."""
-        return tuple(self[index] for index in range(self.record_count))
+        """The results of all records, in order."""
+        return _all_results(self)
 
     @property
     def refusals(self) -> Iterator[tuple[int, RecordResult]]:
@@ -144,6 +145,11 @@ class Receipt:
         if error is not None:
             raise error
         return self
+
+
+@lru_cache(maxsize=4)  # so that `receipt.results[i]` in a loop takes linear time
+def _all_results(receipt: Receipt) -> tuple[RecordResult, ...]:
+    return tuple(receipt[index] for index in range(receipt.record_count))
 
 
 class RecordRefused(TallystickError):  # noqa: N818 - a public name

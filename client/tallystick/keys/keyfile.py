@@ -149,8 +149,10 @@ class KeyFile:
         if principal is None:
             raise ConfigurationError(
                 f"The key file for {self.key.public_key.hex()} has no principal.",
-                advice='If the key is registered, add the line principal = "ID" to its file. If it '
-                "is not, run: tallystick principal new NAME --key-file FILE",
+                advice="An operator's key gets its principal from the genesis: use "
+                "Client.from_profile(key=FILE).signer. For another registered key, add the line "
+                'principal = "ID" to its file. To register a new key, run: tallystick principal '
+                "new NAME --key-file FILE",
             )
         if isinstance(self.key, EncryptedKey):
             self.key.unlock()

@@ -109,7 +109,8 @@ def refund(
     if call and options.reference != "0" and options.idempotency_key is None:
         raise InvalidArgument(
             "--call cannot store a --reference, because its refunds need idempotency keys.",
-            advice="Pass it as --idempotency-key.",
+            advice="Omit it: the command is safe to repeat. An --idempotency-key must differ for "
+            "each refund, so it cannot name a job.",
         )
     with _session(options, cited, of_payee=True) as opened:
         expected = opened.book.account(payer) if payer else None
