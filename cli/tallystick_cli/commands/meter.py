@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from tallystick.base.blocking_calls import run
-from tallystick.building.references import resolve_reference
+from tallystick.building.references import resolve_reference, tag_id
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
@@ -31,7 +31,7 @@ from tallystick_cli.support.options import (
 )
 from tallystick_cli.support.output import Report, Table, format_age, json_amounts, json_fields
 from tallystick_cli.support.posted_records import read_back, try_read
-from tallystick_cli.support.price_options import USED_OPTION, UsageOption, read_served
+from tallystick_cli.support.price_options import USED_OPTION, TagOption, UsageOption, read_served
 from tallystick_cli.support.session import Session
 from tallystick_cli.support.several_names import report_each, split_names
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, PrincipalId, TimestampNs
@@ -90,6 +90,7 @@ def meter(
             metavar="TIME",
         ),
     ] = "",
+    tag: TagOption = "",
 ) -> None:
     """Pay for usage at rate card or quoted prices, without a hold.
 
@@ -121,6 +122,7 @@ def meter(
             NO_DEADLINE,
             MandateId(NO_ID),
             used_ns,
+            end_user=tag_id(tag),
         )
         charge, receipt = _pay(opened, metering, mandate)
         notes = () if receipt.replayed else _length_notes(opened, charge)
@@ -151,7 +153,7 @@ def meter(
 def _read_usage(usage: str, used: list[str], tier: str, region: str) -> Usage | ServedUsage:
     """Parses `--usage` or `--used`. The result is a `ServedUsage` if it was given by IDs.
 
-    If `--used` starts with a meter's name, such as `input`, it is read like `--usage`.
+    If `--used` starts with a meter's name instead of its ID, it is read like `--usage`.
     """
     if bool(usage) == bool(used):
         raise InvalidArgument(

@@ -28,6 +28,7 @@ from tallystick_cli.support.options import (
     PaymentOptions,
     receipt_data,
 )
+from tallystick_cli.support.price_options import TagOption
 from tallystick_cli.support.session import Session
 from tallystick_ledger import records
 from tallystick_ledger.ids import NO_ID, AccountId, Amount, HoldId, NameId
@@ -137,6 +138,7 @@ def reserve(
             "--quote."
         ),
     ] = "",
+    tag: TagOption = "",
     overrun: Annotated[
         Overrun | None,
         typer.Option(
@@ -194,6 +196,7 @@ def reserve(
             idempotency_key=options.idempotency_key,
             terms=terms,
             quote=quoted,
+            tag=tag,
             mandate=choose_mandate(opened, mandate, debit),
         )
         maximum = _maximum(opened, hold.id, parsed.steps)

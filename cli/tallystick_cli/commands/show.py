@@ -5,9 +5,9 @@ principal's payment is never reported as one that will never happen.
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC
 from functools import partial
-from itertools import islice
 from typing import Annotated, Any, Final
 
 import typer
@@ -83,8 +83,9 @@ def show(
             report = own or Report({"presence": info.presence.name}, absence)
         else:
             names = Names.of(opened)
-            bills = {} if raw else _describe_charges(opened, info)
-            report = _build_report(info, names, bills, is_raw=raw)
+            shown = _shown_records(info, by)
+            bills = {} if raw else _describe_charges(opened, info, shown)
+            report = _build_report(info, names, shown, bills, is_raw=raw)
     options.print(report)
 
 
@@ -159,9 +160,21 @@ def _find_record(opened: Session, number: SequenceNumber) -> tuple[EnvelopeInfo,
     return info, f"The ledger has no record {number} yet."
 
 
-def _describe_charges(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
-    heads = list(islice(Envelope.parse(info.envelope).heads(), _SHOWN))
-    records = {head.index: try_read(partial(decode, bytes(head.data)), None) for head in heads}
+def _shown_records(info: EnvelopeInfo, by: EnvelopeId | SequenceNumber) -> dict[int, bytes]:
+    """Returns the records to describe, by index. Of a large envelope, these are the first ones, or
+    else the later one that was asked for.
+    """
+    heads = list(Envelope.parse(info.envelope).heads())
+    wanted = by - info.receipt.sequence if isinstance(by, int) and info.receipt else 0
+    up_to_wanted = [head for head in heads if head.index <= wanted]
+    shown = up_to_wanted[-1:] if len(up_to_wanted) > _SHOWN else heads[:_SHOWN]
+    return {head.index: bytes(head.data) for head in shown}
+
+
+def _describe_charges(
+    opened: Session, info: EnvelopeInfo, shown: Mapping[int, bytes]
+) -> dict[int, str]:
+    records = {index: try_read(partial(decode, data), None) for index, data in shown.items()}
     bills = Bills(opened)
     bills.load_terms(records.values())
     for index, record in records.items():
@@ -174,7 +187,12 @@ def _describe_charges(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
 
 
 def _build_report(
-    info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_raw: bool
+    info: EnvelopeInfo,
+    names: Names,
+    shown: Mapping[int, bytes],
+    bills: Mapping[int, str],
+    *,
+    is_raw: bool,
 ) -> Report:
     envelope = Envelope.parse(info.envelope)
     header = envelope.header
@@ -199,8 +217,11 @@ def _build_report(
             done = f"waiting for {counted(receipt.missing_signatures, 'more operator')}"
         plural = "" if header.record_count == 1 else "s"
         summary = f"{header.record_count} record{plural}, {done}."
-    if header.record_count > _SHOWN:
-        summary += f" The first {_SHOWN} are shown; --json has all."
+    if len(records) > len(shown):
+        which = f"The first {_SHOWN} are" if 0 in shown else "Only this one is"
+        summary += f" {which} shown; --json has all."
+        records = [each for each in records if each["index"] in shown]
+        info = replace(info, effects=tuple(x for x in info.effects if x.record_index in shown))
     return Report(
         data,
         summary,
@@ -209,16 +230,14 @@ def _build_report(
             ("signer", header.signer.hex()),
             ("sequence", "-" if info.receipt is None else str(info.receipt.sequence)),
         ],
-        _raw_table(records, info)
-        if is_raw
-        else _records_table(envelope, records, info, names, bills),
+        _raw_table(records, info) if is_raw else _records_table(shown, records, info, names, bills),
     )
 
 
 def _raw_table(records: list[dict[str, Any]], info: EnvelopeInfo) -> Table:
     rows = [
         (str(record["index"]), record["kind"], record["code"], format_fields(record["fields"]))
-        for record in records[:_SHOWN]
+        for record in records
     ]
     rows += [
         ("", "effect", effect.cause.name, format_fields(record_json(effect)))
@@ -228,7 +247,7 @@ def _raw_table(records: list[dict[str, Any]], info: EnvelopeInfo) -> Table:
 
 
 def _records_table(
-    envelope: Envelope,
+    encoded: Mapping[int, bytes],
     records: list[dict[str, Any]],
     info: EnvelopeInfo,
     names: Names,
@@ -239,12 +258,12 @@ def _records_table(
     Piped output has the same rows and first three columns as `--raw`.
     """
     shown, piped = [], []
-    for head, record in zip(envelope.heads(), records[:_SHOWN], strict=False):
-        index, code = str(record["index"]), record["code"]
-        phrase = record_line(head.index, bytes(head.data), info, names, code)
-        phrase += f", for {bills[head.index]}" if bills.get(head.index) else ""
-        piped.append((index, record["kind"], code, phrase))
-        shown.append((index, phrase))
+    for record in records:
+        index, code = record["index"], record["code"]
+        phrase = record_line(index, encoded[index], info, names, code)
+        phrase += f", for {bills[index]}" if bills.get(index) else ""
+        piped.append((str(index), record["kind"], code, phrase))
+        shown.append((str(index), phrase))
     for effect in info.effects:
         phrase = str(effect_phrase(effect, names))
         piped.append(("", "effect", effect.cause.name, phrase))

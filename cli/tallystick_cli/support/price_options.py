@@ -72,6 +72,12 @@ AsWrittenOption: TypeAlias = Annotated[
 UsageOption: TypeAlias = Annotated[
     str, typer.Option(help="input=1200,cache_read=8000,output=80", metavar="USAGE")
 ]
+TagOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        help="Your own ID for what the charge belongs to, such as a job. `history --tag` finds it."
+    ),
+]
 AnswerOption: TypeAlias = Annotated[
     Path | None,
     typer.Option(

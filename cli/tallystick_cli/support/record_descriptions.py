@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from datetime import UTC, tzinfo
 from enum import Enum
 from typing import Final, Self
 
@@ -19,6 +20,7 @@ from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.routing import amount_formatter
 from tallystick.errors import ConfigurationError
 from tallystick.reading.posting import OF_EFFECTS, OF_RECORDS
+from tallystick.texts.timestamps import format_instant
 from tallystick_cli.support.address_book import AddressBook, UnitEntry
 from tallystick_cli.support.amounts import format_amount
 from tallystick_cli.support.session import Session
@@ -130,6 +132,7 @@ class Names:
         are_ids_short: Whether to abbreviate IDs, as on a terminal.
         have_ids: Whether to print IDs next to names, for readers with another address book.
         more: Names of accounts that are not in the address book.
+        zone: The time zone for a time of use.
     """
 
     book: AddressBook
@@ -138,6 +141,7 @@ class Names:
     are_ids_short: bool = True
     have_ids: bool = False
     more: Mapping[AccountId, str] = field(default_factory=dict)
+    zone: tzinfo = UTC
     _units: dict[AccountId, UnitId | None] = field(default_factory=dict)
     _accounts: dict[AccountId, str] = field(default_factory=dict)
     _indexed_count: int = 0
@@ -312,10 +316,11 @@ def effect_phrase_for(
 
 
 def format_reason(record: Record | Raw | None, names: Names) -> str:
-    """Formats why a record was made: the earlier payment it refers to, its reason, reference and
-    destination.
+    """Formats why a record was made: the earlier payment it refers to, its time of use, reason,
+    reference and destination.
     """
-    return ", ".join((*_format_fields(record, _GROUNDS), *_cross_ledger_details(record, names)))
+    grounds = *_time_of_use(record, names), *_format_fields(record, _GROUNDS)
+    return ", ".join((*grounds, *_cross_ledger_details(record, names)))
 
 
 def partial_capture(record: Record | Raw | None, effects: Iterable[Effect]) -> Capture | None:
@@ -412,10 +417,16 @@ def _extra_details(record: Record, names: Names) -> Iterator[str]:
         value = getattr(record, name, None)
         if value and any(value):
             yield f"{word} {names.id(value)}"
+    yield from _time_of_use(record, names)
     yield from _format_fields(record, _PLAIN)
     if is_estimate(record):
         yield ESTIMATE
     yield from _cross_ledger_details(record, names)
+
+
+def _time_of_use(record: Record | Raw | None, names: Names) -> Iterator[str]:
+    if isinstance(record, Capture | Meter) and record.occurred_at_ns:
+        yield f"used {format_instant(record.occurred_at_ns, names.zone)} {names.zone}"
 
 
 def _cross_ledger_details(record: Record | Raw | None, names: Names) -> Iterator[str]:

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, TypeAlias, cast
 from uuid import UUID
 
 from tallystick.errors import InvalidArgument
+from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.limits import ID_BYTES, MAX_U128
 
 _DOMAIN: Final = b"tallystick/reference/v1\0"
@@ -57,20 +58,24 @@ def _hash(reference: bytes) -> int:
     return int.from_bytes(digest[:16], "big") | _TOP_BIT
 
 
-def tag_id(tag: Reference) -> bytes:
-    """Returns the `end_user` field that stores a tag, which is all zeros for 0 or "".
+def tag_id(tag: Reference, end_user: bytes = NO_ID) -> bytes:
+    """Returns the `end_user` field that stores a tag, or `end_user` if the tag is 0 or "".
 
     A tag is spelled and hashed like a reference.
 
     Raises:
-        InvalidArgument: The tag is negative, out of range or of another type.
+        InvalidArgument: The tag is negative, out of range or of another type, or both are given.
     """
     number = 0 if tag == "" else cast("object", reference_number(tag))
     if not isinstance(number, int) or not 0 <= number <= MAX_U128:
         raise InvalidArgument(
             f"Invalid tag: {tag!r}.", advice="Use a string such as job-17, or a positive integer."
         )
-    return number.to_bytes(ID_BYTES, "little")
+    if number and end_user != NO_ID:
+        raise InvalidArgument(
+            "A tag and an end user share one field of the record.", advice="Pass only one of them."
+        )
+    return number.to_bytes(ID_BYTES, "little") if number else end_user
 
 
 def key_number(key: Reference) -> int:

@@ -29,7 +29,7 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, resolve_reference
+from tallystick.building.references import Reference, resolve_reference, tag_id
 from tallystick.errors import (
     InvalidArgument,
     LookupFailed,
@@ -117,6 +117,7 @@ class Holds(Resource):
         payee: Signer | None = None,
         terms: CardTerms | None = None,
         quote: Quote | None = None,
+        tag: Reference = 0,
         mandate: MandateId | str = NO_MANDATE,
         destination: Destination | None = None,
         note_id: Callable[[HoldId], None] | None = None,
@@ -144,6 +145,7 @@ class Holds(Resource):
             terms: The rate card, model, tiers and regions that price the hold. With a quote, use
                 `quote.terms(model)`. None creates a flat hold, where the payee states amounts.
             quote: The quote that `terms` refers to. The ledger needs it on first use.
+            tag: Your own ID for what the hold belongs to, such as a job. Requires `terms`.
             mandate: Lets the payee sign instead of the payer. Requires `terms`.
                 The hold must expire within an hour, and no later than the mandate.
             destination: The account on another ledger that the payee must pay. Requires a flat hold
@@ -181,6 +183,8 @@ class Holds(Resource):
             payee = payee or signer or self._connection.signers.default
         elif terms is not None:
             mandate = terms.mandate
+        if tag:
+            terms = _tagged(terms, tag)
         if destination is not None and sizing is not None:
             raise InvalidArgument(
                 "sizing cannot be used with a destination, because a cross-ledger hold cannot grow."
@@ -645,3 +649,12 @@ class Holds(Resource):
         return [
             terms for _, terms in await self._card_reader.holds_with_terms(ids, signer, deadline_s)
         ]
+
+
+def _tagged(terms: CardTerms | None, tag: Reference) -> CardTerms:
+    if terms is None:
+        raise InvalidArgument(
+            "Only a hold that a rate card or a quote prices can have a tag.",
+            advice="Name its prices, or identify it by a reference.",
+        )
+    return replace(terms, end_user=tag_id(tag, terms.end_user))

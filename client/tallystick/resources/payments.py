@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from tallystick.base.batches import send_batch
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import Reference, resolve_reference
+from tallystick.building.references import Reference, resolve_reference, tag_id
 from tallystick.building.transfer_batches import TransferColumns, distinct_key_numbers, key_numbers
 from tallystick.building.transfer_fast_path import fast_path_transfer
 from tallystick.building.usage_events import UsageEvent
@@ -309,6 +309,7 @@ class Payments(Resource):
         idempotency_key: Reference | None = None,
         replay: bool = False,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
+        tag: Reference = 0,
         end_user: bytes = NO_ID,
         mandate: MandateId | str = _NO_MANDATE,
         signer: Signer | None = None,
@@ -335,7 +336,8 @@ class Payments(Resource):
             occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown. Without
                 `amount`, the prices of that time apply. It may then be up to seven days ago, and
                 the call waits if it is up to a minute ahead of the ledger's clock.
-            end_user: An optional salted 16-byte tag that identifies the end user.
+            tag: Your own ID for what the charge belongs to, such as a job. See `history --tag`.
+            end_user: A salted 16-byte value that identifies the end user, instead of a tag.
             mandate: A mandate that lets the payee sign. Omit it if the payer signs.
             signer: The payer's signer, or the payee's under a mandate.
             deadline_s: Timeout in seconds.
@@ -380,7 +382,7 @@ class Payments(Resource):
             self._ids.plain(MandateId, mandate),
             occurred_at_ns,
             source,
-            end_user,
+            tag_id(tag, end_user),
         )
         return await metering.pay()
 

@@ -69,9 +69,9 @@ async def test_each_event_is_charged_once_at_the_price_of_its_time(cloud):
 
 
 async def test_a_batch_writes_the_record_of_a_single_charge(cloud):
-    event = cloud.hour("one", usage={"gb_hour": 7, "gpu_second": 11})
+    event = cloud.hour("one", usage={"gb_hour": 7, "gpu_second": 11}, tag="job")
     single = {"model": "h100", "usage": "gb_hour=7,gpu_second=11", "replay": True}
-    single |= {"occurred_at_ns": event.occurred_at_ns}
+    single |= {"occurred_at_ns": event.occurred_at_ns, "tag": "job"}
     payments, parties = cloud.client.payments, (cloud.ann, cloud.revenue)
     await payments.meter(*parties, idempotency_key="two", **single)
     assert verdicts(await cloud.charge(event, replace(event, key="two"))) == [False, True]

@@ -87,6 +87,10 @@ def history(
             "later records of such a hold or channel."
         ),
     ] = None,
+    tag: Annotated[
+        str | None,
+        typer.Option(help="List only charges and holds with this tag, and such a hold's records."),
+    ] = None,
     since: Annotated[
         str,
         typer.Option(
@@ -111,7 +115,7 @@ def history(
     balance. With `--follow --json`, each line is one JSON object.
     """
     period = parse_period(since, until, zone)
-    search = None if reference is None else ReferenceSearch(reference)
+    search = _search(reference, tag)
     if account in (book := options.book()).units and account not in book.accounts:
         account = issuance_account(book.units[account].id).hex()
     with options.session(owner=account) as opened:
@@ -125,7 +129,7 @@ def history(
             period.from_ns,
             period.to_ns if until else 0,
         )
-        names = Names.of(opened)
+        names = replace(Names.of(opened), zone=period.zone)
         writer = RecordWriter(account_id, names, period.zone, is_raw=raw, bills=Bills(opened))
         if opened.client.accounts.get(account_id) is None:
             raise LookupFailed(
@@ -149,6 +153,14 @@ def history(
             print_json({"records": [*map(entry_data, records)], "more": has_more})
         else:
             options.report({}, summary, table=writer.table(records))
+
+
+def _search(reference: str | None, tag: str | None) -> ReferenceSearch | None:
+    if reference is None:
+        return None if tag is None else ReferenceSearch.for_tag(tag)
+    if tag is not None:
+        raise InvalidArgument("Pass either --reference or --tag.")
+    return ReferenceSearch.for_reference(reference)
 
 
 @contextmanager

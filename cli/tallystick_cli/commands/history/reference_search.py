@@ -1,20 +1,21 @@
-"""Selects the records that belong to a reference.
+"""Selects the records that belong to a reference or a tag.
 
-Only the record that opens a hold or a channel has its reference. The later records name its ID, and
-no index leads to them. So a first pass over the history finds the IDs.
+Only the record that opens a hold or a channel has its reference or tag. The later records name its
+ID, and no index leads to them. So a first pass over the history finds the IDs.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
-from typing import Final
+from typing import Final, Self
 
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, tag_id
+from tallystick.errors import InvalidArgument
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick_cli.support.posted_records import readable_record
 from tallystick_ledger.ids import HoldId
 from tallystick_ledger.proofs.cross_ledger import reference_of
-from tallystick_ledger.records import RECORD_TYPES, Kind
+from tallystick_ledger.records import RECORD_TYPES, Kind, Meter, Raw, Record, Reserve
 from tallystick_ledger.records.base import u128_bytes
 from tallystick_ledger.results import Cause
 
@@ -28,18 +29,32 @@ _ORIGINS: Final[dict[int | None, slice]] = {
 
 
 class ReferenceSearch:
-    """Finds the records with a reference, and all records of the holds and channels that have it.
+    """Finds the records with a value, and all records of the holds and channels that have it.
 
-    An ID selects its own hold or channel, and the payment that a relayer has made for that hold.
+    `value_of` returns a record's encoded value. `origins` are holds and channels to find anyway.
     """
 
-    def __init__(self, reference: str) -> None:
-        self._numbers = {reference_number(reference)}
-        self._origins: set[bytes] = set()
-        if re.fullmatch("[0-9a-f]{32}", reference):
-            self._origins.add(hold := HoldId(bytes.fromhex(reference)))
-            self._numbers.add(reference_of(hold))
-        self._encoded = re.compile(b"|".join(re.escape(u128_bytes(x)) for x in self._numbers))
+    def __init__(
+        self,
+        values: Collection[bytes],
+        value_of: Callable[[Record | Raw | None], bytes],
+        origins: Iterable[bytes] = (),
+    ) -> None:
+        self._values, self._value_of, self._origins = values, value_of, set(origins)
+        self._encoded = re.compile(b"|".join(map(re.escape, values)))
+
+    @classmethod
+    def for_reference(cls, reference: str) -> Self:
+        """An ID selects its own hold or channel, and the payment that a relayer made for it."""
+        ids = [HoldId(bytes.fromhex(reference))] if re.fullmatch("[0-9a-f]{32}", reference) else []
+        numbers = {reference_number(reference), *map(reference_of, ids)}
+        return cls({*map(u128_bytes, numbers)}, _reference_of, ids)
+
+    @classmethod
+    def for_tag(cls, tag: str) -> Self:
+        if not any(value := tag_id(tag)):
+            raise InvalidArgument(f"Invalid tag: {tag!r}.", advice="Use a string such as job-17.")
+        return cls({value}, _tag_of)
 
     @staticmethod
     def first_pass(since_ns: int, until_ns: int) -> HistoryFilter:
@@ -73,14 +88,25 @@ class ReferenceSearch:
                 yield replace(unrelated, data=b"", conts=b"", made=b"", effects=effects)
 
     def _note_reference(self, entry: HistoryRecord) -> bool:
-        """Returns whether a record has the reference. If so, remembers what it has opened."""
+        """Returns whether a record has the value. If so, remembers what it has opened."""
         if not self._encoded.search(entry.data + entry.conts):  # much faster than decoding
             return False
-        if getattr(readable_record(entry), "reference", None) not in self._numbers:
+        if self._value_of(readable_record(entry)) not in self._values:
             return False
         if entry.made and entry.kind in OPENING:
             self._origins.add(entry.made)
         return True
+
+
+def _reference_of(record: Record | Raw | None) -> bytes:
+    reference = getattr(record, "reference", None)
+    return u128_bytes(reference) if isinstance(reference, int) else b""
+
+
+def _tag_of(record: Record | Raw | None) -> bytes:
+    if isinstance(record, Reserve) and record.terms:
+        return record.terms.end_user
+    return record.end_user if isinstance(record, Meter) else b""
 
 
 def _named_origin(entry: HistoryRecord) -> bytes | None:
