@@ -21,8 +21,11 @@ from tests.cluster.readme import FIRST_OUTPUT, readme_program
 
 from tallystick import AccountRow, Client, Signer, SigningKey, Transfer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick.profile import load_profile
 from tallystick.results import OUTCOME
+from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import free_addresses
+from tallystick_cluster.testing import running
 from tallystick_ledger.signing import read_token
 from tallystick_node.peers.identity import CERTIFICATE_FILE, KEY_FILE
 from tallystick_proto.transport import wire
@@ -140,6 +143,27 @@ def test_go_example_pays_once_through_a_failover(example, ledger):
     assert "balance: 98000" in output
     assert not nodes.is_running(leader)
     assert ledger.client.accounts.balance(ledger.accounts[1], signer=ledger.payer) == 2_000
+
+
+def test_go_example_captures_a_hold_at_the_cards_prices(example, tmp_path):
+    prices = tmp_path / "prices.csv"
+    prices.write_text("model,input,output,cache_read\nm,1.5,6,0.0025\nother,9,9,9\n")
+    with running(tmp_path / "dev", "--prices", str(prices)) as dev, dev.client("shop") as shop:
+        (card,) = shop.cards(owner=shop.principal)
+        book, keys = load_book(dev.directory), dev.directory / "keys"
+        words = ["-nodes", ",".join(load_profile(dev.directory).endpoints), "-dir", dev.directory]
+        words += ["-key", keys / "acme.key", "-seller-key", keys / "shop.key", "-amount", "9000000"]
+        words += ["-from", book.account("acme.USD").hex(), "-to", book.account("shop.USD").hex()]
+        words += ["-card", card.card.hex(), "-model", "m", "-idempotency-key", "job-1"]
+        words += ["-usage", "input=1500,output=200,cache_read=1"]
+        first, again = (
+            subprocess.run([example, *words], capture_output=True, text=True, check=False)
+            for _ in range(2)
+        )
+        cost = 1_500 * 1_500 + 200 * 6_000 + 3  # 2.5 is rounded up
+        assert first.stdout.endswith(f"paid: {cost}\nbalance: {100 * 10**9 - cost}\n"), first.stderr
+        assert "result code 83" in again.stderr
+        assert shop.accounts.get("shop.USD").credits_posted == cost
 
 
 @pytest.mark.parametrize("changes_leaf", [False, True])

@@ -1,5 +1,6 @@
 // Command pay makes one transfer over Tallystick's gRPC API, proves its result with a receipt, and
-// reads the payer's balance. The section numbers refer to docs/internals/format.md.
+// reads the payer's balance. With -card, it makes a priced hold and its capture instead.
+// The section numbers refer to docs/internals/format.md.
 package main
 
 import (
@@ -47,6 +48,7 @@ type client struct {
 	key      ed25519.PrivateKey
 	genesis  []byte
 	ledgerID []byte
+	names    map[string]string // by id
 }
 
 func hash(parts ...[]byte) []byte {
@@ -91,52 +93,67 @@ func reference(key string) []byte {
 	return number
 }
 
-// seal signs an envelope with one TRANSFER (sections 4 to 6).
-func (c *client) seal(from, to []byte, amount uint64, key string) []byte {
-	record := make([]byte, 128)
-	little.PutUint16(record[0:], 0x0301) // TRANSFER
-	little.PutUint16(record[2:], 1)      // UNIQUE: the reference is an idempotency key
+func transferRecord(from, to []byte, amount uint64, key string) []byte {
+	record := newRecord(0x0301, 1) // TRANSFER; UNIQUE makes the reference an idempotency key
 	copy(record[8:], from)
 	copy(record[24:], to)
 	little.PutUint64(record[40:], amount)
 	copy(record[56:], reference(key))
-	must(rand.Read(record[112:]))
+	return record
+}
 
+// root returns the Merkle tree hash of records (section 1).
+func root(records []byte) []byte {
+	if len(records) == 128 {
+		return hash([]byte{0}, records)
+	}
+	left := 128
+	for 2*left < len(records) {
+		left *= 2
+	}
+	return hash([]byte{1}, root(records[:left]), root(records[left:]))
+}
+
+// seal signs an envelope (sections 4 to 6).
+func (c *client) seal(records []byte) []byte {
 	now := time.Now()
 	header := make([]byte, 192)
 	copy(header, "TSE1")
-	little.PutUint16(header[4:], 1)  // format version
-	little.PutUint16(header[8:], 1)  // Ed25519
-	little.PutUint32(header[12:], 1) // record count
+	little.PutUint16(header[4:], 1) // format version
+	little.PutUint16(header[8:], 1) // Ed25519
+	little.PutUint32(header[12:], uint32(len(records)/128))
 	copy(header[16:], c.ledgerID)
 	copy(header[48:], c.key.Public().(ed25519.PublicKey))
 	little.PutUint64(header[88:], uint64(now.UnixMilli())<<16) // the id's top 48 bits
 	must(rand.Read(header[80:90]))
 	little.PutUint64(header[96:], uint64(now.Add(time.Minute).UnixNano()))
-	copy(header[104:], hash([]byte{0}, record)) // the root of a tree with one leaf
+	copy(header[104:], root(records))
 	signature := ed25519.Sign(c.key, slices.Concat([]byte("tallystick/envelope/v1\x00"), header))
-	return slices.Concat(header, signature, record)
+	return slices.Concat(header, signature, records)
 }
 
-// submit sends the envelope to one node, and returns the sequence number that the node claims.
-// The transfer may still have been refused. An error says nothing about earlier attempts.
-func (c *client) submit(node *grpc.ClientConn, envelope []byte) (uint64, error) {
+// submit sends the envelope to one node, and returns the sequence number and the first record's
+// result code that the node claims. An error says nothing about earlier attempts.
+func (c *client) submit(node *grpc.ClientConn, envelope []byte) (uint64, uint16, error) {
 	var response pb.SubmitResponse
 	if err := c.call(node, "Submit", &pb.SubmitRequest{Envelopes: envelope}, &response); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	if len(response.Outcomes) != 32 {
-		return 0, errors.New("malformed response")
+	if len(response.Outcomes) != 32 || len(response.Results)%16 != 0 {
+		return 0, 0, errors.New("malformed response")
 	}
 	code, sequence := little.Uint16(response.Outcomes), little.Uint64(response.Outcomes[8:])
 	if code != codeOK && code != codeDuplicate {
 		time.Sleep(time.Duration(min(response.RetryAfterMs, 5000)) * time.Millisecond)
-		return 0, fmt.Errorf("envelope code %d", code)
+		return 0, 0, fmt.Errorf("envelope code %d", code)
 	}
 	if sequence == 0 {
-		return 0, errors.New("the key is revoked or expired")
+		return 0, 0, errors.New("the key is revoked or expired")
 	}
-	return sequence, nil
+	if len(response.Results) == 0 {
+		return sequence, codeOK, nil
+	}
+	return sequence, little.Uint16(response.Results), nil
 }
 
 // receipt fetches a receipt from one node, and adds the other nodes' signatures.
@@ -226,22 +243,31 @@ func (c *client) verify(receipt string, envelope []byte, sequence uint64) (uint1
 	return little.Uint16(result), tlog.CheckRecord(proof, size, root, index, tlog.RecordHash(leaf))
 }
 
-// balance returns what an account has received, less what it has paid (section 10, table 6).
-func (c *client) balance(account []byte) (*big.Int, error) {
+// account returns an account's row (section 10, table 6).
+func (c *client) account(id []byte) []byte {
 	var response pb.GetRowsResponse
-	err := c.retry(func(node *grpc.ClientConn) error {
-		return c.call(node, "GetRows", &pb.GetRowsRequest{Table: 6, Keys: account}, &response)
-	})
-	if err != nil {
-		return nil, err
+	c.read("GetRows", &pb.GetRowsRequest{Table: 6, Keys: id}, &response)
+	if len(response.Rows) != 136 || !bytes.HasPrefix(response.Rows, id) {
+		log.Fatal("the account does not exist, or this key may not read it")
 	}
-	if len(response.Rows) != 136 || !bytes.HasPrefix(response.Rows, account) {
-		return nil, errors.New("the account does not exist, or this key may not read it")
-	}
-	paid, received := response.Rows[88:104], response.Rows[120:136]
-	slices.Reverse(paid)
-	slices.Reverse(received)
-	return new(big.Int).Sub(new(big.Int).SetBytes(received), new(big.Int).SetBytes(paid)), nil
+	return response.Rows
+}
+
+func (c *client) owner(account []byte) []byte {
+	return c.account(account)[16:32]
+}
+
+// balance returns what an account has received, less what it has paid.
+func (c *client) balance(account []byte) *big.Int {
+	row := c.account(account)
+	return new(big.Int).Sub(number(row[120:136]), number(row[88:104]))
+}
+
+// number reads a little-endian integer.
+func number(field []byte) *big.Int {
+	bigEndian := slices.Clone(field)
+	slices.Reverse(bigEndian)
+	return new(big.Int).SetBytes(bigEndian)
 }
 
 func connect(endpoints, directory, keyFile string) *client {
@@ -252,6 +278,7 @@ func connect(endpoints, directory, keyFile string) *client {
 	c := &client{
 		key:     ed25519.NewKeyFromSeed(must(hex.DecodeString(string(seed[1])))),
 		genesis: must(os.ReadFile(directory + "/genesis.bin")),
+		names:   map[string]string{},
 	}
 	c.ledgerID = hash(c.genesis)
 	tls := must(credentials.NewClientTLSFromFile(directory+"/ca.pem", ""))
@@ -274,8 +301,12 @@ func main() {
 	keyFile := flag.String("key", "", "the payer's key file")
 	fromID := flag.String("from", "", "the payer's account id")
 	toID := flag.String("to", "", "the payee's account id")
-	amount := flag.Uint64("amount", 0, "the amount in minor units")
+	amount := flag.Uint64("amount", 0, "the amount in minor units, or the hold's maximum")
 	key := flag.String("idempotency-key", "", "the payment's name, such as invoice-17")
+	cardID := flag.String("card", "", "the id of the rate card that prices a hold")
+	model := flag.String("model", "", "the hold's model, such as h100")
+	usageText := flag.String("usage", "", "what the seller captures, such as gpu_second=3600")
+	sellerKey := flag.String("seller-key", "", "the key file that signs the capture")
 	flag.Parse()
 	log.SetFlags(0)
 	from, to := must(hex.DecodeString(*fromID)), must(hex.DecodeString(*toID))
@@ -286,14 +317,23 @@ func main() {
 		log.Fatal("-idempotency-key must start with a letter, and be ASCII without spaces")
 	}
 	c := connect(*endpoints, *directory, *keyFile)
+	if *cardID != "" {
+		card, seller := must(hex.DecodeString(*cardID)), connect(*endpoints, *directory, *sellerKey)
+		holdAndCapture(c, seller, from, to, card, priced(*usageText, c.prices(card, *model)), *amount, *key)
+	} else {
+		c.transfer(from, to, *amount, *key)
+	}
+	fmt.Println("balance:", c.balance(from))
+}
 
+func (c *client) transfer(from, to []byte, amount uint64, key string) {
 	var receipt string
 	var sequence uint64
 	var result uint16
-	envelope := c.seal(from, to, *amount, *key)
+	envelope := c.seal(transferRecord(from, to, amount, key))
 	// Every attempt sends the same bytes, until a receipt proves their result.
 	err := c.retry(func(node *grpc.ClientConn) (err error) {
-		if sequence, err = c.submit(node, envelope); err != nil {
+		if sequence, _, err = c.submit(node, envelope); err != nil {
 			return err
 		}
 		if receipt, err = c.receipt(node, from, sequence); err != nil {
@@ -315,5 +355,4 @@ func main() {
 	if err := os.WriteFile(fmt.Sprint(sequence, ".tlog-proof"), []byte(receipt), 0o644); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("balance:", must(c.balance(from)))
 }
