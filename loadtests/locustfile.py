@@ -1,4 +1,4 @@
-"""Locust load test. To test your own traffic, copy this file and change `ConsumerUser`.
+"""Locust load test. To test your own traffic, copy docs/examples/locust/locustfile.py instead.
 
     make locust                                     starts its own cluster; 30 s, headless
     locust -f loadtests/locustfile.py --headless …  the same, with Locust's own options

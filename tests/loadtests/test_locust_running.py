@@ -179,3 +179,23 @@ def test_charges_and_holds_include_the_shares_of_grants(ledger: testing.DevLedge
         calls = charges.ObservedCalls({hold.id.hex(): "0.0000001 USD"})
         summary = charges.check(client, "acme.USD", since, calls)
         assert summary.endswith(f"grants paid {client.write_amount(int(100 * ratio), 'USD')}")
+
+
+def test_the_example_to_copy_needs_only_the_sdk(ledger, tmp_path):
+    source = (FILES.parent / "docs/examples/locust/locustfile.py").read_text()
+    assert "tallystick_" not in source
+    (tmp_path / "mine.py").write_text(source)
+    (tmp_path / "stop.py").write_text(
+        "import gevent, locust\n"
+        "@locust.events.init.add_listener\n"
+        "def watch(environment, **_):\n"
+        "    @locust.events.request.add_listener\n"
+        "    def stop(**_):\n"
+        "        if len(environment.stats.entries) == 2:\n"
+        "            gevent.spawn(environment.runner.quit)\n"
+    )
+    files = f"{tmp_path}/mine.py,{tmp_path}/stop.py"
+    done = _locust(tmp_path, files, "-H", ledger.directory, "--json", "-t", "100s")
+    assert done.returncode == 0, done.stderr
+    failures = {each["name"]: each["num_failures"] for each in json.loads(done.stdout)}
+    assert failures == {"reserve and capture": 0, "balance": 0}

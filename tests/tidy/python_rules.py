@@ -106,10 +106,11 @@ FOLDER_LAYERS: Final = {
         options archive gateway scaling bench
     """,
     "tallystick_cli": "support * commands",
-    "tallystick_cli.support": "* operators",
-    "tallystick_cli.commands": """
-        *+bill+card+corrections+key+meter+netting+payout+receipt+rules+statement+status
-    """,
+    "tallystick_cli.support": "* amount_files+operators",
+    "tallystick_cli.commands": (
+        "*+account_import+bill+card+corrections+history+key+meter+netting+payout+receipt+rules"
+        "+statement+status"
+    ),
     "tallystick.prices": "data * adapters",
     "tallystick": """
         limits environment errors results texts prices keys profile
