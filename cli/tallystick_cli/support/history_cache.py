@@ -22,12 +22,15 @@ from tallystick.statements.cache.sqlite_projection import DAY_NS, Projection, Pr
 from tallystick.statements.internal import RecentProjection, Retention, SlimProjection, sync_of
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.text_files import locked
+from tallystick_cli.support.collector import without_gc
 from tallystick_cli.support.progress import progress
 from tallystick_cli.support.report_period import FILE_NAME, SLIM_FILE_NAME
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountFlags
 
+# Each step rewrites most pages of the indexes with random keys, so a command takes long steps.
+_STEP_MS: Final = 3_000
 _DAMAGE_CODES: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
 
@@ -201,12 +204,11 @@ def current_projection(
 def _update(opened: Session, kept: Projection, accounts: list[AccountId]) -> Compared:
     def on_progress(account: AccountId, next_sequence: int) -> None:
         bar.show(account, next_sequence)
-        if not gc.isenabled():  # or a reference cycle would keep every page in memory
-            gc.collect()
+        gc.collect()  # or a reference cycle would keep every page in memory
 
-    with ExitStack() as stack:
+    with ExitStack() as stack, without_gc():
         bar = _ProgressBar(opened, stack)
-        sync = replace(sync_of(opened.client, kept), on_progress=on_progress)
+        sync = replace(sync_of(opened.client, kept), on_progress=on_progress, step_ms=_STEP_MS)
         log_time_ns, differing = sync.finish_comparison(accounts)
     if isinstance(kept, SlimProjection):  # no statement can check its sums
         differing = tuple(

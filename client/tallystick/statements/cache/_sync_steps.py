@@ -51,6 +51,7 @@ class Sync:
         before_rewind: Gets an account's state, and the time from which its entries are lost.
         deadline_s: The timeout for a page, in place of the client's.
         on_progress: Gets an account that has more to read, and its next sequence number.
+        step_ms: The processor time that a step should take, for which other writers wait.
     """
 
     client: Client
@@ -59,6 +60,7 @@ class Sync:
     before_rewind: Callable[[Projection, Followed, int], None] | None = None
     deadline_s: int | None = None
     on_progress: Callable[[AccountId, int], None] | None = None
+    step_ms: int = BOOKING_STEP_MS
 
     def catch_up(self, accounts: Sequence[AccountId]) -> Iterator[None]:
         if unknown := [each for each in accounts if self.projection.followed(each) is None]:
@@ -131,7 +133,8 @@ class Sync:
                 if cursors.advance(state, cursor, page.cursor, page.records) and not page.has_more:
                     return
                 if size == MAX_PAGE_RECORDS:
-                    page_count = _next_page_count(page_count, time.thread_time_ns() - began_ns)
+                    spent_ns = time.thread_time_ns() - began_ns
+                    page_count = _next_page_count(page_count, spent_ns, self.step_ms)
                 size = MAX_PAGE_RECORDS
                 if self.on_progress and page.has_more:
                     self.on_progress(account, page.cursor.next_sequence)
@@ -227,9 +230,9 @@ class Sync:
         return [each for each in rows if each is not None]
 
 
-def _next_page_count(count: int, spent_ns: int) -> int:
+def _next_page_count(count: int, spent_ns: int, step_ms: int) -> int:
     """Returns how many pages fit in a step, given the processor time that `count` pages took."""
-    fitting = count * BOOKING_STEP_MS * 10**6 // max(1, spent_ns)
+    fitting = count * step_ms * 10**6 // max(1, spent_ns)
     return max(1, min(fitting, 2 * count, MAX_BOOKED_PAGES))
 
 
