@@ -16,6 +16,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_cli.commands.account_reads import read_accounts
 from tallystick_cli.support.account_journal import AccountJournal, account_journal
 from tallystick_cli.support.address_book import AccountEntry, ReplaceOption, require_name
+from tallystick_cli.support.collector import without_gc
 from tallystick_cli.support.formatting import counted, join_names
 from tallystick_cli.support.options import (
     ConfirmedOptions,
@@ -292,6 +293,7 @@ def show(options: Options, account: _Account) -> None:
 
 
 @app.command(name="list")
+@without_gc()
 def list_accounts(options: Options) -> None:
     """List your accounts and those in the address book, with their balances.
 

@@ -67,7 +67,8 @@ class KeyFinder:
                 FindRecordsRequest(principal=self.principal, group=group, idempotency_keys=keys)
             )
             since_ns = TimestampNs(response.complete_since_ns)
-            found += [self._decode(each, since_ns) for each in response.records[: len(page)]]
+            unused, records = self._decode(KeyedRecord(), since_ns), response.records[: len(page)]
+            found += [self._decode(each, since_ns) if each.sequence else unused for each in records]
         return found
 
     async def _confirmed(self, request: FindRecordsRequest) -> FindRecordsResponse:

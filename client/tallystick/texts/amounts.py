@@ -14,7 +14,8 @@ import unicodedata
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, SupportsInt
+from functools import lru_cache
+from typing import Final, NamedTuple, SupportsInt
 
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.limits import MAX_AMOUNT, MAX_UNIT_EXPONENT
@@ -45,8 +46,7 @@ class ParsedAmount:
     symbol: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class _ParsedAmount:
+class _ParsedAmount(NamedTuple):
     """One possible interpretation of an amount's text."""
 
     whole: str
@@ -85,7 +85,7 @@ def parse_amount(
             f"{shown} is ambiguous: it has a point or comma but no unit.",
             advice=f"Add the unit: {number} {example}.",
         )
-    if not any(exponents.get(each.symbol or unit) for each in meanings):
+    if len(meanings) > 1 and not any(exponents.get(each.symbol or unit) for each in meanings):
         whole = {each for each in meanings if not each.fraction}
         meanings = whole or meanings  # in a unit without decimals
     if len(meanings) == 1:
@@ -153,7 +153,12 @@ def _to_minor_units(
     return ParsedAmount(steps, symbol)
 
 
-def _interpretations(plain: str) -> Iterator[_ParsedAmount]:
+@lru_cache(2)  # several checks of one amount need them
+def _interpretations(plain: str) -> tuple[_ParsedAmount, ...]:
+    return tuple(_find_interpretations(plain))
+
+
+def _find_interpretations(plain: str) -> Iterator[_ParsedAmount]:
     for number, symbol in _split(plain):
         if found := _DECIMAL_POINT.fullmatch(number):
             yield _ParsedAmount(found[1], found[2] or "", symbol)
@@ -179,10 +184,11 @@ def _as_thousands(
 def _split(plain: str) -> Iterator[tuple[str, str]]:
     """Yields each way to split the text into a number and a symbol."""
     yield plain, ""
-    before, _, last = plain.rpartition(" ")
-    yield before, last
-    first, _, behind = plain.partition(" ")
-    yield behind, first
+    if " " in plain:
+        before, _, last = plain.rpartition(" ")
+        yield before, last
+        first, _, behind = plain.partition(" ")
+        yield behind, first
     if found := _WITHOUT_SPACE.fullmatch(plain):
         yield found[1].strip(), found[2]
 
@@ -196,7 +202,7 @@ def _reject_unsupported_notations(
             f"{shown} is negative, which is not allowed.",
             advice="Use a positive amount. The command determines the direction of the payment.",
         )
-    if any(unicodedata.category(each) == "Sc" for each in plain):
+    if "Sc" in map(unicodedata.category, plain):
         raise InvalidArgument(
             f"{shown} uses a currency sign, which does not identify a unit.",
             advice=f"Use the unit's symbol: 5 {example}.",
@@ -206,12 +212,16 @@ def _reject_unsupported_notations(
             f"{shown} is in scientific notation, which is not supported.",
             advice="Write out all digits, such as 1000.",
         )
-    if any(each.symbol in exponents for each in _interpretations(plain.upper())) and not any(
-        each.symbol in exponents for each in _interpretations(plain)
+    if plain != plain.upper() and (
+        _has_known_symbol(plain.upper(), exponents) and not _has_known_symbol(plain, exponents)
     ):
         raise InvalidArgument(
             f"{shown} has a lowercase unit symbol.", advice=f"Write {plain.upper()}."
         )
+
+
+def _has_known_symbol(plain: str, exponents: Mapping[str, int]) -> bool:
+    return any(each.symbol in exponents for each in _interpretations(plain))
 
 
 def _missing_unit_error(number: int, symbol: str, exponent: int) -> InvalidArgument:

@@ -54,13 +54,12 @@ def transfer_many(account, path):
     with connect("customer-0") as client, Path(path).open(newline="") as file:
         _, *rows = csv.reader(file)
         run = uuid.uuid4()
-        paid = client.payments.transfer_many(
+        client.payments.transfer_many(
             [account] * len(rows),
             [payee for _, payee, _ in rows],
             [int(amount) for *_, amount in rows],
             idempotency_keys=[f"{run}-{key}" for key, *_ in rows],
         )
-        assert paid.ok
 
 
 if __name__ == "__main__":

@@ -34,6 +34,7 @@ from tallystick_cli.commands.payout.keys import (
 from tallystick_cli.commands.payout.payer import Payer
 from tallystick_cli.support.amount_files.cells import FileUnit, quote
 from tallystick_cli.support.amount_files.problems import require_valid
+from tallystick_cli.support.collector import without_gc
 from tallystick_cli.support.formatting import counted, format_duration, moment
 from tallystick_cli.support.open_debts import debt_facts
 from tallystick_cli.support.options import TransferOptions
@@ -72,6 +73,7 @@ _NOT_SENT: Final = _Outcome(_Status.NOT_PAID, reason="It was not sent.")
 _INTERRUPTED: Final = _Outcome(_Status.UNKNOWN, reason="The command was interrupted.")
 
 
+@without_gc()
 def pay_file(options: TransferOptions, account: str, path: Path, *, dry_run: bool) -> None:
     """Checks a payout file, pays its rows that are due, and reports each row's outcome.
 

@@ -20,6 +20,7 @@ _DATE_WORDS: Final = re.compile(
     re.IGNORECASE,
 )
 _TIME: Final = re.compile(r"[0-9/.-]+T[0-9:.,+-]+Z?|[0-9:]+ [ap]", re.IGNORECASE)
+_LETTERS: Final = re.compile("[A-Za-z]+")
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 # How UTF-8's byte-order mark reads in UTF-8, and in Windows-1252.
 _BYTE_ORDER_MARKS: Final = ("\N{BYTE ORDER MARK}", "\xef\xbb\xbf")
@@ -96,10 +97,9 @@ def _resemblance(key: str) -> str:
 
 
 def is_date_or_number(key: str) -> bool:
-    if _UUID.fullmatch(key):
+    if _TIME.fullmatch(key):
+        return True
+    words = _LETTERS.findall(key)
+    if not all(map(_DATE_WORDS.fullmatch, words)) or _UUID.fullmatch(key):
         return False
-    words = re.findall("[A-Za-z]+", key)
-    has_digit = any(map(str.isdecimal, key))
-    if words and not has_digit:
-        return False
-    return bool(_TIME.fullmatch(key)) or all(map(_DATE_WORDS.fullmatch, words))
+    return not words or any(map(str.isdecimal, key))

@@ -83,6 +83,8 @@ class UnitCheck:
 
     def check(self, row: int) -> None:
         """Raises `InvalidArgument` if the row at this index may be in another unit."""
+        if not (self._own or self.ignored):
+            return  # only the amount's own cell can name a unit, and `AmountReader` checks that
         stated = self._stated_units(row)
         for column in self.ignored:
             cell = column.heading if column in self._empty else column.cells[row]
