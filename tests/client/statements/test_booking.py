@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import astuple, replace
 from datetime import UTC
 from functools import partial
+from unittest import mock
 
 import pytest
 from tests.client.statements.calls import INPUT, LEDGER, OWNER, SHOP, UNIT, Calls
@@ -36,6 +37,7 @@ from tallystick.statements.exports.export_rows import Exported, Names
 from tallystick.statements.exports.invoice import Sum, sums_of
 from tallystick.statements.reports import Dimension, EntryKind, Selection
 from tallystick.statements.statement import Columns
+from tallystick_ledger.records import CaptureSource, ServedUsage
 from tallystick_ledger.results import Cause
 
 HISTORY = DAY.history(SHOP)
@@ -168,6 +170,36 @@ def test_the_fast_path_books_any_captured_and_released_amounts_alike(monkeypatch
         monkeypatch.setattr(Batch, "_call_fast_path", lambda *_: None)
         with booked(day) as general:
             assert fast.rows() == general.rows()
+
+
+@pytest.mark.parametrize("account", [SHOP, ACME, SUBSIDY])
+def test_the_fast_path_books_any_metered_payment_alike(monkeypatch, account):
+    day = Day()
+    for shares in {ACME: 2**100}, {SUBSIDY: 5}, {ACME: 3, SUBSIDY: 4}, {ACME: 7}:
+        plain = day.meter(ACME, SHOP, shares)
+    (effect,) = plain.effects
+    many = ServedUsage(LAB, CITY, tuple((bytes([n]) * 16, n) for n in range(1, 8)))
+    for change in (
+        {"mandate": LAB},
+        {"source": CaptureSource.ESTIMATED, "usage": many},
+        {"reference": 77, "unique": True, "occurred_at_ns": 5, "is_dated": True},
+        {"end_user": bytes(16)},
+    ):
+        origin = change.get("mandate", effect.origin)
+        day.add(replace(plain.record, **change), replace(effect, origin=origin))
+
+    def rows():
+        with Projection(":memory:", LEDGER) as cache:
+            cache.add(account, OWNER, UNIT)
+            cache.book(account, day.history(account), 0)
+            return cache.rows()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Batch, "_call_fast_path", lambda *_: None)
+        general = rows()
+    with mock.patch.object(Batch, "_add", autospec=True, side_effect=Batch._add) as slow:
+        assert rows() == general
+    assert slow.call_count == (1 if account == ACME else 2)  # those that show a grant
 
 
 def test_the_captures_of_an_unknown_hold_are_booked_once(cache):

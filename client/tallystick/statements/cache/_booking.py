@@ -1,8 +1,8 @@
 """Converts an account's history entries to the projection's rows, and writes them in batches.
 
-Nearly all entries of a busy account belong to a *call*: a priced hold without grants, and its only
-capture. The fast path books calls from their bytes. The ledger executed them, so it checks only
-their shape. All other entries are decoded, and take the general path.
+Nearly all entries of a busy account belong to a *call*: a priced hold and its only capture, or a
+METER, without grants. The fast path books calls from their bytes. The ledger executed them, so it
+checks only their shape. All other entries are decoded, and take the general path.
 """
 
 import heapq
@@ -63,9 +63,13 @@ _INSERTS: Final = {
 # For the fast path, from format.md section 6.
 _RESERVE_KIND: Final = Kind.RESERVE.to_bytes(2, "little")
 _CAPTURE_KIND: Final = Kind.CAPTURE.to_bytes(2, "little")
+_METER_KIND: Final = Kind.METER.to_bytes(2, "little")
 _RESERVE: Final = struct.Struct("<8x16s16s16s16s")  # payer, payee, maximum, reference
 _TERMS: Final = struct.Struct("<24x16s152x16s")  # model and end user, in the CONT records
 _CAPTURE: Final = struct.Struct("<2xH2xH16s48x8s")  # flags, source, hold, time of the usage
+_METER: Final = struct.Struct("<6xBx16s16s16x16s8s")  # source, payer, payee, reference, time of use
+_METER_TERMS: Final = struct.Struct("<24x16s16s16s")  # model, mandate, end user, in the first CONT
+_METER_USAGE_OFFSET: Final = 64
 _EFFECT: Final = struct.Struct("<I36x16s16s16s40s")  # cause, amount, hold, card, the rest
 _WITHIN_OWN_HOLD: Final = bytes(40)  # the rest of an effect without a grant or debt
 _CONT_PAYLOAD: Final = slice(8, 112)
@@ -74,6 +78,7 @@ _USAGE_LINE: Final = struct.Struct("<16sQ")
 _FINAL: Final = int(Flags.FINAL)
 _SOURCES: Final = {int(each): each.name for each in CaptureSource}
 _CAPTURED: Final = int(Cause.CAPTURE)
+_METERED: Final = int(Cause.METER)
 _RELEASED: Final = int(Cause.RELEASE)
 _NOT_COUNTED: Final = (None, Counted())
 _BY_PAYER: Final = str(Authority.PAYER)
@@ -122,12 +127,14 @@ class Batch:
         return [(x.side, x.pending * x.amount, x.posted * x.amount) for x in postings]
 
     def _call_fast_path(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
-        """Adds the hold or the capture of a call. Returns None for any other entry."""
+        """Adds the hold, capture or METER of a call. Returns None for any other entry."""
         if entry.code or not entry.conts:
             return None
         kind = entry.data[:2]
         if kind == _RESERVE_KIND:
             return self._open_call(entry, needs_postings)
+        if kind == _METER_KIND:
+            return self._meter_call(entry, needs_postings)
         return self._charge_call(entry, needs_postings) if kind == _CAPTURE_KIND else None
 
     def _open_call(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
@@ -150,9 +157,7 @@ class Batch:
 
     def _charge_call(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
         flags, source, key, _ = _CAPTURE.unpack_from(entry.data)
-        effects = entry.effects
-        if not isinstance(effects, bytes):
-            effects = b"".join([each.encode() for each in effects])
+        effects = _encoded_effects(entry)
         if not flags & _FINAL or not (amounts := _captured_and_released(effects, key)):
             return None
         if not (call := self._new_calls.get(key) or self._known_call(key)):
@@ -165,6 +170,44 @@ class Batch:
         if needs_postings or not self._new_calls.pop(key, None):
             self._hold_for_update(key).counted = Counted(lines, is_over=True)
         amount, released = amounts
+        self._add_call(entry, call, key, amount, source, lines)
+        return call[0], -amount - released, amount
+
+    def _meter_call(self, entry: AnyRecord, needs_postings: bool) -> _Change | None:
+        source, payer, payee, reference, occurred = _METER.unpack_from(entry.data)
+        effects, account = _encoded_effects(entry), self._account
+        if len(effects) != EFFECT_BYTES or account not in (payer, payee):
+            return None
+        cause, amount, _, card, rest = _EFFECT.unpack(effects)
+        if cause != _METERED or rest != _WITHIN_OWN_HOLD or source not in _SOURCES:
+            return None
+        if not (usage := _served_usage(entry.conts, _METER_USAGE_OFFSET)):
+            return None
+        model, mandate, end_user = _METER_TERMS.unpack_from(entry.conts)
+        side, other = (_DEBIT, payee) if payer == account else (_CREDIT, payer)
+        call, mandate = (side, other, payer, model, end_user), _or_empty(mandate)
+        if needs_postings:
+            self._rows["posting"].append((
+                account, entry.timestamp_ns, 0, entry.sequence, occurred[::-1], "METER", str(side),
+                0, 1, amount[::-1], _BY_PAYEE if mandate else _BY_PAYER, other, mandate, "",
+                _SOURCES[source], card, b"", model, entry.envelope_id, entry.signer,
+                reference[::-1], 0,
+            ))  # fmt: skip
+            self._add_usage_rows(entry, call, mandate, usage)
+        charged = int.from_bytes(amount, "little")
+        self._add_call(entry, call, mandate, charged, source, usage[2])
+        return side, 0, charged
+
+    def _add_call(
+        self,
+        entry: AnyRecord,
+        call: _Call,
+        key: bytes,
+        amount: int,
+        source: int,
+        lines: Iterable[tuple[bytes, int]],
+    ) -> None:
+        """Adds a call's row of `charge`. `key` is its hold, or a METER's mandate."""
         is_estimate = _SOURCES[source] in ESTIMATES
         values: Values = [1, amount, 0, 1, amount] if is_estimate else [1, amount, 0, 0, 0]
         self._set_quantities(values, lines)
@@ -178,7 +221,6 @@ class Batch:
             )
         else:
             self._add_charge(entry, [(*ids, *row) for row in _sums.split(values)], key)
-        return call[0], -amount - released, amount
 
     def _known_call(self, key: bytes) -> _Call | None:
         """Returns an earlier hold, if it is open, uncharged, and seen by its payer or payee."""
@@ -205,7 +247,11 @@ class Batch:
                 _SOURCES[source], _or_empty(card), b"", model if posted else b"",
                 entry.envelope_id, entry.signer, NO_ID, 0,
             ))  # fmt: skip
-        tier, region, lines = usage
+        self._add_usage_rows(entry, call, key, usage)
+
+    def _add_usage_rows(self, entry: AnyRecord, call: _Call, key: bytes, usage: _Served) -> None:
+        (side, _, _, model, _), (tier, region, lines) = call, usage
+        account, at_ns = self._account, entry.timestamp_ns
         served = str(side), key, model, _or_empty(tier), _or_empty(region)
         self._rows["usage"] += [
             (account, at_ns, meter, entry.sequence, 0, *served, used.to_bytes(_AMOUNT_BYTES, "big"))
@@ -422,6 +468,11 @@ class Batch:
         return kinds == {EntryKind.TRANSFER}
 
 
+def _encoded_effects(entry: AnyRecord) -> bytes:
+    effects = entry.effects
+    return effects if isinstance(effects, bytes) else b"".join([x.encode() for x in effects])
+
+
 def _captured_and_released(effects: bytes, hold: bytes) -> tuple[int, int] | None:
     """Returns a capture's amounts, if the payer alone paid it within the hold."""
     if len(effects) not in (EFFECT_BYTES, 2 * EFFECT_BYTES):
@@ -437,12 +488,13 @@ def _captured_and_released(effects: bytes, hold: bytes) -> tuple[int, int] | Non
     return int.from_bytes(captured, "little"), int.from_bytes(released, "little")
 
 
-def _served_usage(conts: bytes) -> _Served | None:
-    """Returns the usage in a capture's CONT records, or None if it is malformed."""
+def _served_usage(conts: bytes, offset: int = 0) -> _Served | None:
+    """Returns the usage at an offset of the CONT records' content, or None if it is malformed."""
     content = b""
     while conts:
         content += conts[_CONT_PAYLOAD]
         conts = conts[RECORD_BYTES:]
+    content = content[offset:]
     tier, region, count = _USAGE.unpack_from(content)
     end = _USAGE.size + count * _USAGE_LINE.size
     if end > len(content):
