@@ -20,6 +20,7 @@ from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, Re
 from tallystick_gateway.store import custody_seed, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
+from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_ledger.state_rows import ClaimRow, ClaimStatus
 
@@ -346,10 +347,23 @@ async def test_closing_waits_for_running_calls_and_open_disputes(seller):
 
 async def test_a_customer_owes_only_what_the_gateways_providers_claim(seller):
     market, (team, _) = seller.place.market, await seller.team(money=0)
-    other = (await market.client.accounts.open(market.unit, signer=market.payee)).id
-    for number, (payee, amount) in enumerate(((market.payee_account, 7), (other, 39))):
+    opened = await market.client.accounts.open_many(market.unit, 2, signer=market.payee)
+    joined, other = (each.id for each in opened)
+    routes = {"m": {"upstream": "http://127.0.0.1:1/v1", "max_output": 10}}
+    ProviderStore(seller.service.database).add(
+        ProviderFile(
+            name="lab",
+            principal="22" * 16,
+            account=joined.hex(),
+            meter_key="11" * 32,
+            routes=routes,
+        )
+    )
+    for number, (payee, amount) in enumerate(
+        ((market.payee_account, 7), (joined, 39), (other, 500))
+    ):
         claim = ClaimRow(
             bytes([number + 1]) * 16, team.id, payee, amount, 0, 0, 1, 0, ClaimStatus.OPEN
         )
         market.cluster.ledger.state.claims.put(claim.claim, claim)
-    assert (await seller.service.describe(team))["owed"] == "0.007"
+    assert (await seller.service.describe(team))["owed"] == "0.046"
