@@ -21,9 +21,23 @@ from tallystick_loadtests.errors import WrongMoneyError
 from tallystick_loadtests.swarm.consumer import Call
 from tallystick_loadtests.swarm.lifecycle import Steps, add_listeners
 from tallystick_loadtests.swarm.money import Capture
-from tallystick_loadtests.swarm.users import BulkUser, LedgerUser, PresignedUser, TransferUser
+from tallystick_loadtests.swarm.users import (
+    BulkUser,
+    LedgerUser,
+    PresignedUser,
+    TransferUser,
+    UsageUser,
+)
 
-__all__ = ["BulkUser", "ConsumerUser", "LedgerUser", "PresignedUser", "Steps", "TransferUser"]
+__all__ = [
+    "BulkUser",
+    "ConsumerUser",
+    "LedgerUser",
+    "PresignedUser",
+    "Steps",
+    "TransferUser",
+    "UsageUser",
+]
 
 
 class ConsumerUser(LedgerUser):

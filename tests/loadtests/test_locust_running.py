@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
 from tallystick_loadtests.swarm import charges
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.envelope_pool import single_pool
-from tallystick_loadtests.swarm.money import BalanceChanges, Capture, verify_balances
+from tallystick_loadtests.swarm.money import BalanceChanges, Capture, SentEvent, verify_balances
 from tallystick_loadtests.swarm.run import prepare_ledger
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
@@ -106,7 +107,7 @@ def test_a_payment_that_no_user_made_fails_the_run(
     done = _locust(tmp_path, "locustfile.py", *options, **{DIRECTORY_VARIABLE: str(load.path)})
     assert done.returncode == 1
     assert "2 of 3 balances differ" in done.stderr
-    assert '{"BulkUser": 0, "ConsumerUser": 0, "TransferUser": 3}' in done.stderr
+    assert '{"BulkUser": 0, "ConsumerUser": 0, "TransferUser": 3, "UsageUser": 0}' in done.stderr
 
 
 def test_a_hold_decides_a_capture_without_an_outcome(
@@ -122,6 +123,22 @@ def test_a_hold_decides_a_capture_without_an_outcome(
         assert verify_balances(load) == 2
 
 
+def test_usage_users_charge_each_event_once(ledger: testing.DevLedger, tmp_path: Path) -> None:
+    """Slow, because a card needs a minute's notice."""
+    load = prepare_ledger(ledger.directory, None, tmp_path / "load", payers=1, accounts_each=3)
+    options = ("--singles", 0, "--bulks", 0, "--json", "UsageUser")
+    done = _locust(tmp_path, "locustfile.py", *options, **{DIRECTORY_VARIABLE: str(load.path)})
+    assert done.returncode == 0, done.stderr
+    assert "all 3 balances match" in done.stderr
+    assert {each["name"] for each in json.loads(done.stdout)} - {"interrupted"} == {"events"}
+    account = load.population.parties[0].account_ids[0].hex()
+    paid, unsent = (SentEvent(key, account, "gpu-0", 5, time.time_ns()) for key in "ab")
+    with ledger.client() as client:
+        BalanceChanges().charge(client, load.population.parties[0], [paid])
+    BalanceChanges(events={paid, unsent}).write(load.path)
+    assert verify_balances(load) == 3
+
+
 def test_a_running_ledger_gets_no_bulk_user_and_a_run_without_requests_fails(
     ledger: testing.DevLedger, tmp_path: Path
 ) -> None:
@@ -130,7 +147,7 @@ def test_a_running_ledger_gets_no_bulk_user_and_a_run_without_requests_fails(
     )
     options = ("-H", ledger.directory, "--singles", 0, "--bulks", 0)
     done = _locust(tmp_path, f"locustfile.py,{tmp_path}/idle.py", *options)
-    assert '{"BulkUser": 0, "ConsumerUser": 0, "TransferUser": 3}' in done.stderr
+    assert '{"BulkUser": 0, "ConsumerUser": 0, "TransferUser": 3, "UsageUser": 0}' in done.stderr
     assert done.returncode == 1
     assert "no request was completed" in done.stderr
     assert not list(tmp_path.glob("tallystick-locust-*"))

@@ -19,7 +19,7 @@ from tallystick_loadtests.swarm.directory import (
 from tallystick_loadtests.swarm.empty_runs import is_empty, require_requests
 from tallystick_loadtests.swarm.graceful_stop import stop_gracefully
 from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify
-from tallystick_loadtests.swarm.users import BulkUser, Load
+from tallystick_loadtests.swarm.users import BulkUser, Load, UsageUser
 from tallystick_loadtests.swarm.whole_runs import report_whole_run
 
 USERS_PER_CONSUMER = 8
@@ -97,6 +97,7 @@ def count_users(consumer: type[User], environment: Any, **_: object) -> None:  #
     BulkUser.fixed_count = BulkUser.weight = _count("--bulk-users", options.bulk_users, is_wanted)
     consumer.fixed_count = _count("--consumers", options.consumers, consumers)
     consumer.weight = consumer.fixed_count
+    UsageUser.weight = int(UsageUser.__name__ in options.user_classes)
 
 
 def _count(name: str, value: object, default: int) -> int:
@@ -180,7 +181,9 @@ def start_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust'
         raise StopTest("the host cannot be changed in the web UI: restart with -H")
     environment.started_at = math.inf
     if not options.master:
-        environment.load = Load(environment.load_directory)
+        environment.load = Load(environment.load_directory, environment.runner.worker_index)
+        if UsageUser.__name__ in options.user_classes:  # before the run's clock starts
+            environment.load.usage_events.wait_for_prices()
         environment.load.start(options.singles, options.bulks)
         environment.stats.reset_all()  # so that the rates exclude signing
 

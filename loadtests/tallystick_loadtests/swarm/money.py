@@ -8,13 +8,14 @@ import json
 import struct
 import uuid
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tallystick import Client, SigningKey
+from tallystick import Client, RowOutcome, RowStatus, SigningKey, UsageEvent
 from tallystick.errors import Refused, TallystickError
-from tallystick_cluster.funded_principals import FUNDS
+from tallystick_cluster.funded_principals import FUNDS, Party
 from tallystick_ledger.ids import HoldId
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
 from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
@@ -23,6 +24,8 @@ from tallystick_loadtests.swarm.directory import LoadDirectory
 # A TRANSFER record's debit account, credit account and amount, which is far below 2**64 here.
 _TRANSFER: Final = struct.Struct("<8x16s16sQ80x")
 _RESEND_DEADLINE_S: Final = 30.0
+EVENT_METER: Final = "gpu_second"
+EVENT_PRICE: Final = 7  # minor units for each
 
 
 class Capture(NamedTuple):
@@ -31,10 +34,24 @@ class Capture(NamedTuple):
     amount: int
 
 
+class SentEvent(NamedTuple):
+    """A usage event in a form that JSON can store. `account` is in hex."""
+
+    key: str
+    account: str
+    model: str
+    seconds: int
+    occurred_at_ns: int
+
+    def to_event(self) -> UsageEvent:
+        usage = {EVENT_METER: self.seconds}
+        return UsageEvent(self.key, self.account, self.model, usage, self.occurred_at_ns)
+
+
 @dataclass(slots=True)
 class BalanceChanges:
-    """Each account's net change by acknowledged payments, and the envelopes and the captures (by
-    hold) without an outcome. `is_complete` is false until the process has stopped paying.
+    """Each account's net change by acknowledged payments, and the envelopes, captures (by hold)
+    and usage events without an outcome. `is_complete` is false while the process may still pay.
     """
 
     net: Counter[bytes] = field(default_factory=Counter)
@@ -42,6 +59,22 @@ class BalanceChanges:
     name: str = field(default_factory=lambda: f"moved-{uuid.uuid4().hex}.json")
     captures: dict[HoldId, Capture] = field(default_factory=dict)
     is_complete: bool = True
+    events: set[SentEvent] = field(default_factory=set)
+
+    def charge(
+        self, client: Client, provider: Party, events: Sequence[SentEvent]
+    ) -> Sequence[RowOutcome]:
+        """Sends usage events. Each stays in `events` until it is paid, which counts it once."""
+        revenue = provider.account_ids[-1]
+        self.events.update(events)
+        batch = [each.to_event() for each in events]
+        rows = client.payments.meter_many(batch, revenue, signer=provider.signer).rows
+        for event, row in zip(events, rows, strict=True):
+            if row.status is RowStatus.PAID and event in self.events:
+                self.events.remove(event)
+                self.net[bytes.fromhex(event.account)] -= event.seconds * EVENT_PRICE
+                self.net[revenue] += event.seconds * EVENT_PRICE
+        return rows
 
     def captured(self, hold: HoldId, amount: int) -> None:
         debit, credit, _ = self.captures.pop(hold)
@@ -66,6 +99,7 @@ class BalanceChanges:
             "undecided": undecided,
             "captures": captures,
             "is_complete": self.is_complete,
+            "events": list(self.events),
         }
         (directory / self.name).write_text(json.dumps(content))
 
@@ -80,14 +114,15 @@ class BalanceChanges:
             for hold, debit, credit, amount in content.get("captures", ())
         }
         undecided = set(map(bytes.fromhex, content["undecided"]))
-        return cls(net, undecided, path.name, captures, content.get("is_complete", True))
+        events = {SentEvent(*each) for each in content.get("events", ())}
+        return cls(net, undecided, path.name, captures, content.get("is_complete", True), events)
 
 
 def verify_balances(load: LoadDirectory) -> int:
     """Checks each test account's balance, and returns the number of accounts.
 
-    Envelopes without an outcome are sent again first, which executes each at most once. For a
-    capture without an outcome, its hold says whether it took effect.
+    Envelopes and usage events without an outcome are sent again first, which executes each at most
+    once. For a capture without an outcome, its hold says whether it took effect.
 
     Raises:
         WrongMoneyError: A balance differs from what the acknowledged transfers explain.
@@ -99,9 +134,10 @@ def verify_balances(load: LoadDirectory) -> int:
         with Client(target.endpoints, target.genesis, tls=target.ca_pem) as client:
             for path in load.path.glob("moved-*.json"):
                 movements = BalanceChanges.read(path)
-                if movements.undecided or movements.captures:
+                if movements.undecided or movements.captures or movements.events:
                     _resolve_unknown(client, movements)
                     _resolve_captures(client, load, movements)
+                    movements.charge(client, load.population.parties[-1], [*movements.events])
                     movements.write(load.path)
                 net.update(movements.net)
                 is_complete &= movements.is_complete

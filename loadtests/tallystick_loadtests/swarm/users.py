@@ -1,18 +1,20 @@
-"""The base class of the Locust users, and the users that send pre-signed envelopes.
+"""The base class of the Locust users, and the users that send envelopes or usage events.
 
-In each process, the consumers share one SDK client, and the other users one gRPC channel.
+In each process, the users of the SDK share one client, and the other users one gRPC channel.
 Envelopes are signed before the first user starts.
 """
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
 import gevent
 from locust import User, constant_throughput, task
 
+from tallystick import TallystickError
+from tallystick_loadtests.errors import WrongMoneyError
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_loadtests.swarm.client import (
     NoAnswerError,
@@ -27,6 +29,7 @@ from tallystick_loadtests.swarm.directory import (
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool
 from tallystick_loadtests.swarm.local_cluster import refresh
 from tallystick_loadtests.swarm.money import BalanceChanges
+from tallystick_loadtests.swarm.usage_events import REPEATED_EVENTS, UsageEvents
 from tallystick_loadtests.swarm.whole_runs import counting_interruption
 
 BULKS_PER_USER_PER_S = 1.0
@@ -35,7 +38,7 @@ BULKS_PER_USER_PER_S = 1.0
 class Load:
     """The envelope pools, client and counters that one worker's Locust users share."""
 
-    def __init__(self, directory: LoadDirectory) -> None:
+    def __init__(self, directory: LoadDirectory, worker_index: int = 0) -> None:
         self.directory = directory
         self.singles = single_pool(directory.population)
         self.bulks = bulk_pool(directory.population)
@@ -43,6 +46,8 @@ class Load:
         self.acknowledged: list[bytes] = []
         self.movements = BalanceChanges(is_complete=False)
         self.consumers = Consumers(directory)
+        self.provider = directory.population.parties[-1]
+        self.usage_events = UsageEvents(self.consumers.client, self.provider, worker_index)
         self.transfers = self.bulk_transfers = 0
         self.started_at: float | None = None  # Unix time, once the envelopes are signed
         self._started_s = self._cpu_s = 0.0
@@ -176,3 +181,26 @@ class BulkUser(PresignedUser):
 
     def pool(self) -> Pool:
         return self.load.bulks
+
+
+class UsageUser(LedgerUser):
+    """A billing worker that charges batches of usage events, some of which come twice.
+
+    It runs only if the command line names it, because its prices need a minute's notice.
+    """
+
+    def on_start(self) -> None:
+        self.load.usage_events.wait_for_prices()
+
+    @task
+    def charge(self) -> None:
+        load = self.load
+        events = load.usage_events.next_batch()
+        deliveries = events + events[-REPEATED_EVENTS:]
+        with suppress(TallystickError, WrongMoneyError), self.timed("events"):
+            rows = load.movements.charge(load.consumers.client, load.provider, deliveries)
+            if error := next((row.error for row in rows if row.error), None):
+                raise error
+            if (count := sum(not row.replayed for row in rows)) != len(events):
+                raise WrongMoneyError(f"{len(events)} events were charged {count} times")
+            load.transfers += len(events)
