@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Self, TypedDict
 
 from tallystick.base.connection import Connection
@@ -44,7 +45,7 @@ async def read_card(connection: Connection, card: CardId, reading: ReadArguments
     return listed
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Seller:
     """The owner of a payee's account, and the account's unit if that is known."""
 
@@ -120,7 +121,7 @@ class Seller:
         sold = [x.model_text for x in listing.offers if self.unit in (None, x.card.row.unit)]
         return f"It sells no model of this name{did_you_mean(model, sold) or '.'} {self._listing}"
 
-    @property
+    @cached_property
     def _name(self) -> str:
         return self.connection.ids.known.principal_name(self.principal)
 

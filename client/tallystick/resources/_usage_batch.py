@@ -64,7 +64,7 @@ _FINAL: Final = frozenset(
     }
 )
 _SEND_AGAIN: Final = "Send the same event again later, with the same key."
-_KEEP_KEY: Final = "Sending it again will not help. If you correct the event, keep its key."
+_KEEP_KEY: Final = "A mere retry will not help. If you remove the cause, keep the event's key."
 
 
 class UsageBatch:

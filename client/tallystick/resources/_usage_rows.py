@@ -22,6 +22,7 @@ from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.price_comparison import ListedCard
 from tallystick.resources._seller_prices import Seller
 from tallystick.resources._stated_usage import StatedUsage
+from tallystick.texts.hexadecimal import bytes_of
 from tallystick.texts.id_resolution import NamedIds
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, CardId, MandateId, NameId
@@ -42,13 +43,24 @@ class UsageRow(StatedUsage):
 
 
 class EventReader:
-    """Checks the events of one batch. It looks up each account's name and each tag once."""
+    """Checks the events of one batch. It reads the address book once, and hashes a tag once."""
 
     def __init__(self, ids: NamedIds, payee: AccountId) -> None:
         self._ids = ids
         self._payee = payee
-        self._account = cache(ids.account)
+        self._book = ids.book
         self._tag = cache(tag_id)
+
+    def _account(self, account: AccountId | str) -> AccountId:
+        """Resolves an account without suggesting a similar name, which is slow in a large book."""
+        if not isinstance(account, str):
+            return account
+        if found := self._book.find_account(account) or bytes_of(account):
+            return AccountId(found)
+        raise InvalidArgument(
+            f"{account!r} is neither an account in the address book nor an ID.",
+            advice="Import the customer, or add its account with `tallystick account add`.",
+        )
 
     def read(self, index: int, event: UsageEvent) -> UsageRow:
         """Returns an event's row, or raises `InvalidArgument`."""

@@ -120,11 +120,15 @@ class AddressBook:
         return next((symbol for symbol, entry in self.units.items() if entry.id == unit), "")
 
     def account(self, text: str) -> AccountId:
+        return self.find_account(text) or AccountId(_parse_id(text, "account", self.accounts))
+
+    def find_account(self, text: str) -> AccountId | None:
+        """Returns the account of this name, or None."""
         entry = self.accounts.get(text)
         if entry is None and self.source and (own := self.source.own_account(text)):
             return own
         entry = entry or self._with_unit_in_other_case(text)
-        return AccountId(_parse_id(text, "account", self.accounts)) if entry is None else entry.id
+        return None if entry is None else entry.id
 
     def _with_unit_in_other_case(self, text: str) -> AccountEntry | None:
         """Finds `acme.USD` for `acme.usd`, and the reverse, because commands create both forms."""
