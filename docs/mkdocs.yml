@@ -1,6 +1,6 @@
 # `make docs` builds this site in .build/site, and fails on a broken link.
 site_name: Tallystick
-site_description: A replicated, signed ledger for paying for AI compute token by token
+site_description: A replicated, signed ledger for selling compute, from tokens to GPU-seconds
 docs_dir: ../.build/docs # filled by hooks.py
 site_dir: ../.build/site
 use_directory_urls: false # so that the site also opens from disk; only search needs a web server
@@ -66,6 +66,7 @@ nav:
       - guides/admin-api.md
       - operations/shop.md
       - operations/gateway-database.md
+      - guides/usage-events.md
       - guides/hub.md
       - guides/routing.md
       - guides/reconcile.md
