@@ -4,15 +4,17 @@
 
 For each number of calls, builds a one-node ledger in DIRECTORY, unless it is there already. Then
 runs each job and its baseline, and prints their processor time, the ratio, and the job's peak
-memory. Both times include the program's start, and neither includes the node's work.
+memory. Both times include the start of a command, and neither includes the node's work.
 """
 
 import argparse
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
 
+from tests.cli.benchmark.baselines import OWN_TIME
 from tests.cli.benchmark.jobs import JOBS
 from tests.cli.benchmark.ledger import prepared
 
@@ -27,10 +29,13 @@ print([status, usage.ru_utime + usage.ru_stime, usage.ru_maxrss >> 10])
 
 def measure(directory, command):
     """Returns a program's processor time, and its peak memory in MB."""
+    (directory / OWN_TIME).unlink(missing_ok=True)
     launcher = [sys.executable, "-S", "-c", LAUNCHER, *map(str, command)]
     ran = subprocess.run(launcher, cwd=directory, capture_output=True, text=True, check=True)
     status, spent_s, peak_mb = json.loads(ran.stdout)
     assert status == 0, (command, ran.stderr)
+    if (own_time := directory / OWN_TIME).exists():
+        spent_s = float(own_time.read_text())
     return spent_s, peak_mb
 
 
@@ -40,6 +45,7 @@ def main():
     parser.add_argument("calls", type=int, nargs="*", default=[20_000, 200_000])
     parser.add_argument("--only", nargs="+", choices=JOBS, default=JOBS, metavar="JOB")
     options = parser.parse_args()
+    os.environ["PYTHONPATH"] = str(Path.cwd())  # for the programs of this package
     for calls in options.calls:
         with prepared(options.directory / str(calls), calls) as ledger:
             print(f"{calls:,} calls of {ledger.customers:,} customers")

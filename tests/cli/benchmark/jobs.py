@@ -117,6 +117,16 @@ def export(ledger):
     yield words, baseline(baselines.copy_cells, *tables)
 
 
+@job
+def console_csv(ledger):
+    count = str(ledger.calls * 3 // 10)
+    program = sys.executable, "-m", "tests.cli.benchmark.console", ledger.account("provider"), count
+    if not (file := ledger.directory / "calls.csv").exists():
+        run(ledger, program)
+        store_cells(ledger, {"calls": file})
+    yield program, baseline(baselines.copy_calls)
+
+
 def store_cells(ledger, files):
     """Loads CSV files into the tables that `baselines.copy_cells` writes out again."""
     with closing(sqlite3.connect(ledger.directory / "cells.sqlite")) as db, db:
