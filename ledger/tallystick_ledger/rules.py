@@ -11,6 +11,7 @@ never edited; changes go into a new one.
 """
 
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, Self
 
 FIRST: Final = 1
@@ -100,6 +101,7 @@ class Rules:
     meters_are_dated: bool
 
     @classmethod
+    @lru_cache(NEWEST)  # decoding a record needs them
     def of(cls, version: int) -> Self:
         """Returns the feature flags of the given rules version."""
         second, third, fourth = version >= 2, version >= THIRD, version >= FOURTH

@@ -92,6 +92,9 @@ RECORD_TYPES: Final[dict[int, type[Record]]] = {
 KINDS_WITHOUT_NONCE: Final = frozenset(
     kind for kind, record in RECORD_TYPES.items() if not record.LAYOUT.nonce_bytes
 )
+# The operators of an `IntFlag` are slow.
+_MANDATED: Final = int(Flags.MANDATED)
+_DATED: Final = int(Flags.DATED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,11 +142,11 @@ def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
     record_type = RECORD_TYPES.get(kind)
     if record_type is None or rules_version < record_type.SINCE:
         return Raw(bytes(data))
-    if flags & Flags.MANDATED and not rules.Rules.of(rules_version).mandates_hold:
+    if flags & _MANDATED and not rules.Rules.of(rules_version).mandates_hold:
         raise RecordError(
             Code.UNKNOWN_FLAGS, "this rules version does not support holds under a mandate"
         )
-    if flags & Flags.DATED and not rules.Rules.of(rules_version).meters_are_dated:
+    if flags & _DATED and not rules.Rules.of(rules_version).meters_are_dated:
         raise RecordError(Code.UNKNOWN_FLAGS, "this rules version does not support dated usage")
     if needs_crossing(data) and not rules.Rules.of(rules_version).holds_cross:
         refuse_crossing(data)

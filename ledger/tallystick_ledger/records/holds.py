@@ -144,7 +144,7 @@ class Reserve(Record):
     def decode(cls, data: BytesLike) -> Self:
         mode, head, flags, content = _read_reserve(data)
         is_quote = enum_field(ReserveMode, mode) is ReserveMode.QUOTE
-        is_mandated = bool(flags & Flags.MANDATED)
+        is_mandated = bool(flags & int(Flags.MANDATED))
         require(
             bool(content) or not is_mandated,
             Code.BAD_FIELD,
@@ -289,7 +289,7 @@ class Capture(Record):
         head, flags, content = _read_capture(data)
         usage = ServedUsage.decode(content) if content else None
         head = _without_hash(head) if content else head
-        return cls._from_parts(head, flags, final=bool(flags & Flags.FINAL), usage=usage)
+        return cls._from_parts(head, flags, final=bool(flags & int(Flags.FINAL)), usage=usage)
 
 
 @dataclass(frozen=True, slots=True)
