@@ -8,6 +8,7 @@ self-explanatory, or else as a block with one line per column.
 import re
 import textwrap
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 from typing import Any, Final
 
 from rich.cells import cell_len
@@ -57,28 +58,32 @@ def print_table(
             width=width,
             overflow="fold",
         )
-    lines = (
-        [_line_fast_path(row, headings, widths) for row in rows] if len(rows) > _MANY_ROWS else []
-    )
-    if lines and None not in lines:  # `rich` takes a millisecond for each row
+    if len(rows) > _MANY_ROWS:  # `rich` takes a millisecond for each row
         console.print(drawn)
-        print(*lines, sep="\n", file=console.file)
+        lines = (line for row in rows for line in _lines_fast_path(console, row, headings, widths))
+        print("\n".join(lines), file=console.file)
         return
     for row in rows:
         drawn.add_row(*map(Text, row))
     console.print(drawn)
 
 
-def _line_fast_path(
-    row: Sequence[str], headings: Sequence[str], widths: Sequence[int]
-) -> str | None:
-    """Returns a row with aligned cells, or None if a cell must wrap."""
-    cells = []
-    for cell, heading, width in zip(row, headings, widths, strict=True):
-        if (room := width - cell_len(cell)) < 0:
-            return None
-        cells.append(" " * room + cell if heading.endswith(">") else cell + " " * room)
-    return _GAPS.join(cells)
+def _lines_fast_path(
+    console: Console, row: Sequence[str], headings: Sequence[str], widths: Sequence[int]
+) -> Iterator[str]:
+    """Yields the lines of a row with aligned cells. Numbers always fit, so only text wraps."""
+    cells = [
+        [cell]
+        if cell_len(cell) <= width
+        else [each.plain for each in Text(cell).wrap(console, width, overflow="fold")]
+        for cell, width in zip(row, widths, strict=True)
+    ]
+    for parts in zip_longest(*cells, fillvalue=""):
+        padded = []
+        for part, heading, width in zip(parts, headings, widths, strict=True):
+            room = " " * (width - cell_len(part))
+            padded.append(room + part if heading.endswith(">") else part + room)
+        yield _GAPS.join(padded)
 
 
 def column_widths(
@@ -88,7 +93,7 @@ def column_widths(
     columns = list(zip([heading.rstrip(">") for heading in headings], *rows, strict=True))
     wanted = [max(map(cell_len, column)) for column in columns]
     least = [
-        full if heading.endswith(">") else min(full, max(map(_min_width, column)))
+        full if heading.endswith(">") else min(full, max(map(_min_width, {*column})))
         for heading, column, full in zip(headings, columns, wanted, strict=True)
     ]
     room = width - _GAP * (len(columns) - 1)
