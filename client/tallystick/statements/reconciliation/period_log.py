@@ -9,7 +9,7 @@ import pickle
 import sqlite3
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import replace
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Final
 
 from tallystick.prices.meters import Group
@@ -18,6 +18,7 @@ from tallystick.statements.reconciliation.request_log import Request, tokens
 _TEST_ID: Final = "health-check"
 _TEST_TOKENS: Final = {Group.INPUT_TOKENS: 256, Group.OUTPUT_TOKENS: 16}  # with a chat template
 _SPARE_TESTS: Final = 100  # for outages, during which the log gets no calls
+_values_of: Final = attrgetter(*Request.__match_args__)  # a tuple is pickled much faster
 
 
 class PeriodLog:
@@ -53,7 +54,7 @@ class PeriodLog:
                 self._own.append((self.line_count, request, self._test_count * is_test))
                 self._named.add(request.hold)
             elif request.hold:
-                row = self.line_count, request.hold, pickle.dumps(request)
+                row = self.line_count, request.hold, pickle.dumps(_values_of(request))
                 self._others.execute("INSERT INTO line VALUES (?, ?, ?)", row)
                 if request.time_ns is None:
                     self._unseen.add(request.hold)
@@ -84,7 +85,7 @@ class PeriodLog:
     def _other_lines(self, holds: Container[bytes]) -> Iterator[tuple[int, Request]]:
         for position, hold, stored in self._others.execute("SELECT * FROM line ORDER BY position"):
             if hold in holds or hold in self._unseen:
-                request = pickle.loads(stored)  # noqa: S301 - written by `add`
+                request = Request(*pickle.loads(stored))  # noqa: S301 - written by `add`
                 if hold in holds or request.time_ns is None:
                     yield position, request
 
