@@ -8,7 +8,7 @@ import sys
 from contextlib import closing, contextmanager
 
 from tests.cli.benchmark import baselines
-from tests.cli.benchmark.ledger import TALLYSTICK
+from tests.cli.benchmark.ledger import TALLYSTICK, meter_events
 
 from tallystick.texts.address_book import FILE_NAME
 
@@ -44,6 +44,11 @@ def whole_history(ledger):
 
 def run(ledger, words):
     return subprocess.run(words, cwd=ledger.directory, check=True, capture_output=True).stdout
+
+
+def delete_caches(ledger):
+    for each in ledger.directory.glob("tallystick-*.sqlite*"):
+        each.unlink()
 
 
 @contextmanager
@@ -95,9 +100,23 @@ def account_open(ledger):
 
 
 @job
+def events_statement(ledger):
+    account = meter_events(ledger)
+    delete_caches(ledger)
+    statement = command(f"statement --account {account} -k provider")
+    yield statement, baseline(baselines.read_history, account)
+
+
+@job
+def events_tag(ledger):
+    account = meter_events(ledger)
+    search = command(f"history {account} --tag job-17 -k provider")
+    yield search, baseline(baselines.read_history, account)
+
+
+@job
 def first_statement(ledger):
-    for each in ledger.directory.glob(f"{baselines.CACHE}*"):
-        each.unlink()
+    delete_caches(ledger)
     yield report(ledger, "statement"), whole_history(ledger)
 
 

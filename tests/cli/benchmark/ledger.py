@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.cluster.market import market
 
-from tallystick import Client
+from tallystick import Client, UsageEvent
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_cluster.layout import ClusterLayout
@@ -19,10 +19,11 @@ from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_demo.data import TRACE_ROWS, load_usage
 from tallystick_ledger.records import Capture, CaptureSource, CardTerms, Reserve, ServedUsage
 from tallystick_loadtests.drivers.metered import HOLD_AMOUNT
-from tallystick_loadtests.rate_card_setup import INPUT_PRICE, OUTPUT_PRICE
+from tallystick_loadtests.rate_card_setup import INPUT_PRICE, MODEL, OUTPUT_PRICE
 
 TALLYSTICK = Path(sys.executable).with_name("tallystick")
 PERIOD_CALLS = 2_000
+EVENTS = "provider.events"
 FACTS = "benchmark.json"
 BATCH_CALLS = 500
 HOLD_NS = 3_600 * 10**9  # longer than the build
@@ -68,6 +69,29 @@ def build(directory, calls):
             subprocess.run([TALLYSTICK, *command.split()], cwd=directory, check=True)
     facts = {"calls": calls, "customers": customers, "symbol": unit.symbol, "since_ns": since_ns}
     (directory / FACTS).write_text(json.dumps(facts))
+
+
+def meter_events(ledger):
+    """Returns a second account of the provider, which has a usage event for every tenth call."""
+    if EVENTS not in (book := load_book(ledger.directory)).accounts:
+        with Client.from_profile(ledger.directory, key="provider") as client:
+            account, now_ns = client.accounts.open(ledger.symbol).id, time.time_ns()
+            events = [
+                UsageEvent(
+                    f"event-{number}",
+                    mandate.payer_account,
+                    MODEL,
+                    {"input": 1 + number % 4_000, "output": 1 + number % 300},
+                    now_ns - number,
+                    tag=f"job-{number // 5}",
+                    mandate=mandate.mandate,
+                )
+                for number, mandate in zip(range(ledger.calls // 10), cycle(client.mandates()))
+            ]
+            assert not any(row.error for row in client.payments.meter_many(events, account).rows)
+        book.accounts[EVENTS] = AccountEntry(account, ledger.symbol)
+        book.save()
+    return EVENTS
 
 
 def write_profile(directory, parties, unit):
