@@ -26,7 +26,7 @@ from tallystick_cli.support.options import (
     signer_of,
 )
 from tallystick_cli.support.output import CommandFailed, Table, json_amounts, json_fields
-from tallystick_cli.support.progress import progress
+from tallystick_cli.support.progress import tracking
 from tallystick_cli.support.session import Session
 from tallystick_cli.support.several_names import is_list, split_names
 from tallystick_ledger.ids import AccountId, UnitId
@@ -77,10 +77,9 @@ def open_account(
             if len(units) > 1 or opened.book.symbol(opened.book.unit(each)):
                 opened.book.save_unit(each)
         opened.book.save()  # a read-only profile must fail before an account exists
-        with account_journal(opened) as journal, progress("opening accounts") as update:
+        with account_journal(opened) as journal, tracking("opening accounts") as track:
             try:
-                for index, key in enumerate(keys):
-                    update(index, len(keys))
+                for index, key in enumerate(track(keys, len(keys))):
                     signer = signer_of(options.profile, key) if index else opened.client.signer
                     made.extend(_open(opened, journal, signer, each, name) for each in units)
             except TallystickError:

@@ -218,7 +218,8 @@ def _is_whole_days(period: Period) -> bool:
 def _write_days(options: Options, days: FinishedDays, exported: Iterator[Exported]) -> None:
     out = days.store.location
     try:
-        written = days.write(exported)
+        with tracking("writing rows") as track:
+            written = days.write(_tracked(each, track) for each in exported)
     except OSError as error:
         raise ConfigurationError(f"Failed to write {out}: {error}.") from error
     counts = {"rows": written.rows, "usage_rows": written.usage_rows}

@@ -25,6 +25,7 @@ from tallystick_cli.support.options import (
     session,
 )
 from tallystick_cli.support.output import Report, Table
+from tallystick_cli.support.progress import tracking
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import PrincipalId
 from tallystick_ledger.limits import KEY_BYTES
@@ -98,7 +99,9 @@ def new(
             count = len(powers.operators)
             for warning in minority_warnings(count + len(names), powers.quorum, count):
                 typer.echo(f"Warning: {warning}", err=True)
-        made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in names]
+        with tracking("registering") as track:
+            tracked = track(names, len(names))
+            made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in tracked]
     missing = max(each["receipt"]["missing_signatures"] for each in made)
     if len(made) > 1:
         place = Path(made[0]["key_file"]).parent

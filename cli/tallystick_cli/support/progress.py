@@ -1,12 +1,14 @@
 """Progress bars for long-running commands."""
 
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final, TypeVar
 
 _T = TypeVar("_T")
-_ITEMS_PER_UPDATE: Final = 2_000
+_INTERVAL_S: Final = 0.5
+_FEW_ITEMS: Final = 20  # these may ask for passphrases, which a bar would overwrite
 
 
 @contextmanager
@@ -38,7 +40,7 @@ class Tracker:
     def __init__(self, what: str, stack: ExitStack) -> None:
         self._what, self._stack = what, stack
         self._update: Callable[[int, int | None], None] | None = None
-        self._done = 0
+        self._done, self._due_s = 0, time.monotonic() + _INTERVAL_S
 
     def __call__(self, items: Iterable[_T], total: int | None = None) -> Iterator[_T]:
         """Iterates over `items`. `total` is the number of items of all loops, if it is known."""
@@ -47,7 +49,8 @@ class Tracker:
     def _counted(self, items: Iterable[_T], total: int | None) -> Iterator[_T]:
         for item in items:
             self._done += 1
-            if not self._done % _ITEMS_PER_UPDATE:
+            if self._done > _FEW_ITEMS and (now_s := time.monotonic()) >= self._due_s:
+                self._due_s = now_s + _INTERVAL_S
                 self._update = self._update or self._stack.enter_context(progress(self._what))
                 self._update(self._done, total)
             yield item
