@@ -124,7 +124,7 @@ FOLDER_LAYERS: Final = {
     """,
     "tallystick_gateway.problems": """
         server_faults errors error_codes wording claim_problems server_problems stripe_problems
-        seller_problems
+        ledger_problems seller_problems
         refusals
     """,
     "tallystick_gateway.customers": "key_records budgets plan *",

@@ -34,7 +34,7 @@ EXCEPTIONS: Final = {
     "tallystick_cli.support": ("cli/* commands auditor/*", "subcommands share options and output"),
     "tallystick_cli.commands.trail": ("auditor/reports", "shows the report of `tallystick trail`"),
     "tallystick_cli.support.operators.cluster_health": (
-        "reports/operator_nodes",
+        "monitoring/node_check",
         "judges as `tallystick status` does",
     ),
     "tallystick_cli.support.invitations": (

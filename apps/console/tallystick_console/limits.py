@@ -43,7 +43,6 @@ SAVE_TOTALS_EVERY_S: Final = 30.0
 RELOAD_AFTER_S: Final = 2
 MAX_AUDIT_READS: Final = 1_000  # of each node
 MAX_OPERATOR_ACTS: Final = 200
-MAX_BACKUP_AGE_S: Final = 26 * 3_600  # as in `tallystick status`
 
 # Pages.
 ROWS_PER_PAGE: Final = 50

@@ -4,7 +4,6 @@ Certificates, clocks, disks and quotas have a cure of their own. Any other findi
 `status` words it, so a new check there reaches the seller without a change here.
 """
 
-import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -28,6 +27,7 @@ from tallystick_cli.support.operators.cluster_health import (
 )
 from tallystick_cluster.certificate_dates import read_validities
 from tallystick_cluster.shop.directory import Shop
+from tallystick_gateway.monitoring.node_check import finding
 from tallystick_gateway.problems.seller_problems import Problem, ProblemKind, translatable
 from tallystick_ledger.ids import NO_ID, PrincipalId
 from tallystick_node.consensus.actions import AlarmKind
@@ -35,7 +35,6 @@ from tallystick_node.errors import NodeError
 from tallystick_node.limits import CLOCK_LEAP_NS
 from tallystick_node.peers.identity import NodeIdentity
 
-_FIGURE: Final = re.compile(r"(?<![Nn]ode )\b\d[\d,.]*%?( (s|min|h|days?)\b)?")
 _CLOCK_ALARMS: Final = {
     AlarmKind.WRONG_CLOCK,
     AlarmKind.BLOCK_FROM_THE_FUTURE,
@@ -90,9 +89,8 @@ def find(shop: Shop, probes: list[Probe]) -> list[Problem]:
         if (quota := health.quotas.pop(name, None)) and any(quota_problems({name: quota}, str)):
             percent = f"{quota.ratio:.0%}"
             found.append(ProblemKind.QUOTA_LOW.of(quota=name, percent=percent, state=cure))
-    # The topic keeps a problem's ID the same while its figures change.
     others = health.problems(max_backup_age_s=0)
-    found += (ProblemKind.LEDGER_FINDING.of(reason=x, topic=_FIGURE.sub("", x)) for x in others)
+    found += (finding(ProblemKind.LEDGER_FINDING, each) for each in others)
     return [*{each.id: each for each in found}.values()]
 
 

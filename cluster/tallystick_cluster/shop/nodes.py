@@ -23,7 +23,7 @@ from tallystick_cluster.layout import HOST, ClusterLayout
 from tallystick_cluster.port_reassignment import is_taken, reassign_taken_ports
 from tallystick_cluster.shop import limits, node_problems
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
+from tallystick_gateway.problems.seller_problems import Problem, ProblemKind, translatable
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import Restoration, parse_all
@@ -211,17 +211,30 @@ class NodeRestarter:
         down = _down(layout)
         for raft_id in sorted(down & self._was_down):
             directory = layout.node_directory(raft_id).absolute()
-            problems.append(
-                ProblemKind.NODE_DOWN.of(
-                    node=raft_id,
-                    log=directory / manage.LOG_FILE,
-                    directory=directory,
-                    keys=self._shop.offline_folder.absolute(),
-                )
-            )
+            problems.append(self._describe(raft_id, len(down)))
             # Without the file, a recovery may be at work. A new process would trust a clock jump.
             if (directory / INCARNATION_FILE).exists() and not PROCESS_CLOCK.jump_ns():
                 with suppress(ClusterError, OSError):
                     manage.start_node(layout, raft_id)
         self._was_down = down
         return problems
+
+    def _describe(self, raft_id: int, down_count: int) -> Problem:
+        """A node is recovered from the others, so without their majority only a backup helps."""
+        shop = self._shop
+        directory = shop.layout.node_directory(raft_id).absolute()
+        kind = ProblemKind.NODE_DOWN
+        if 2 * down_count >= len(_voters(shop.layout)):
+            kind = ProblemKind.LAST_NODE_DOWN
+            if not shop.state.backup:
+                kind = ProblemKind.LAST_NODE_DOWN_WITHOUT_BACKUP
+        has_log = (log := directory / manage.LOG_FILE).exists()
+        return kind.of(
+            node=raft_id,
+            state=translatable("see %(log)s") if has_log else translatable("its folder is missing"),
+            log=log,
+            directory=directory,
+            keys=shop.offline_folder.absolute(),
+            shop=shop.directory.absolute(),
+            location=shop.state.backup or "",
+        )

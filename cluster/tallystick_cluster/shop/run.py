@@ -382,7 +382,7 @@ class _Monitor:
         for problem in new:
             _LOG.warning("%s", problem)
         with closing(Database(self._shop.gateway)) as database:
-            status.write_problems(database, problems, reporter="shop")
+            status.write_problems(database, problems, reporter=status.SHOP_REPORTER)
             for problem in new if self._has_webhook else ():
                 announce(database, problem, MACHINE.now_ns())
         self._reported = {each.id for each in problems}

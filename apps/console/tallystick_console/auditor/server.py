@@ -22,12 +22,12 @@ from tallystick_cli.support.options import session
 from tallystick_cli.support.session import Session, UnitFormat
 from tallystick_console import limits
 from tallystick_console.auditor.reports import AuditSync, read_audit_log, read_operator_actions
-from tallystick_console.reports.operator_nodes import read_nodes
 from tallystick_console.reports.refreshed import BackgroundCache, CachedResult
 from tallystick_console.web.app import ConsoleApp
 from tallystick_console.web.site import PageRequest, Pages, Site, Viewer
 from tallystick_console.web.text import translatable
 from tallystick_gateway.background import supervise_blocking
+from tallystick_gateway.monitoring.node_check import read_nodes
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Logins, Role

@@ -21,7 +21,7 @@ _T = TypeVar("_T")
 class CachedResult(Generic[_T]):
     """The last value that was read and its time, and the error's code if a later read failed.
 
-    `is_pending` says that a read is running, and no recent one has ended.
+    `is_pending` says that a newer read is running.
     """
 
     value: _T | None
@@ -59,8 +59,8 @@ class BackgroundCache(Generic[_T]):
             thread = self._thread
         if thread is not None:
             thread.join(limits.FRESH_WAIT_S)
-        is_old = time.monotonic() - self._ended_at > self._every_s + limits.STALE_AFTER_S
-        return CachedResult(*self._last, is_pending=is_old)
+        is_pending = thread is not None and thread.is_alive()
+        return CachedResult(*self._last, is_pending=is_pending)
 
     def _run(self) -> None:
         try:

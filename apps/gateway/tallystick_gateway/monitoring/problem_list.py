@@ -1,6 +1,7 @@
 """The one list of problems, for the console and for `gateway status`. All functions block."""
 
 import shutil
+from collections.abc import Iterable
 from typing import Final
 
 from tallystick_gateway import limits
@@ -15,26 +16,33 @@ _DISMISSED: Final = "problem.dismissed"
 _ALERT_EVERY_NS: Final = 60 * 10**9  # for a problem that comes and goes, or that replicas share
 # An early warning or a general notice is left out while the more exact problem is there.
 _SUPERSEDED_BY: Final = {
-    ProblemKind.LEDGER_RESTORED: ProblemKind.SHOP_RESTORED,
-    ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE: ProblemKind.SHOP_RESTORED,
-    ProblemKind.FLOAT_LOW: ProblemKind.TOP_UPS_OVER_BALANCE,
-    ProblemKind.FLOAT_LIMIT_LOW: ProblemKind.TOP_UPS_OVER_LIMIT,
+    ProblemKind.LEDGER_RESTORED: {ProblemKind.SHOP_RESTORED},
+    ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE: {ProblemKind.SHOP_RESTORED},
+    ProblemKind.FLOAT_LOW: {ProblemKind.TOP_UPS_OVER_BALANCE},
+    ProblemKind.FLOAT_LIMIT_LOW: {ProblemKind.TOP_UPS_OVER_LIMIT},
+    ProblemKind.LEDGER_UNREACHABLE: {
+        ProblemKind.LAST_NODE_DOWN,
+        ProblemKind.LAST_NODE_DOWN_WITHOUT_BACKUP,
+    },
 }
 
 
-def list_problems(database: Database) -> list[Problem]:
-    """Returns the problems of all replicas, the most urgent first."""
+def list_problems(database: Database, seen: Iterable[Problem] = ()) -> list[Problem]:
+    """Returns the problems of all replicas, the most urgent first. `seen` has those that the
+    caller has just found itself, and that the next check will report.
+    """
     found = status.read_problems(database)
     if found is None:
         found = [ProblemKind.GATEWAY_STOPPED.of()]
-    found += [each for each in (*_unreportable(database), *clock_jump()) if each not in found]
+    found += (*_unreportable(database), *clock_jump(), *seen)
+    found = [*{each.id: each for each in found}.values()]
     if custody.needs_copy(database):
         found.append(ProblemKind.CUSTODY_SEED_NOT_COPIED.of())
     kinds, order = {each.kind for each in found}, [*ProblemKind]
     return [
         each
         for each in sorted(found, key=lambda each: order.index(each.kind))
-        if _SUPERSEDED_BY.get(each.kind) not in kinds and not _is_dismissed(database, each)
+        if kinds.isdisjoint(_SUPERSEDED_BY.get(each.kind, ())) and not _is_dismissed(database, each)
     ]
 
 

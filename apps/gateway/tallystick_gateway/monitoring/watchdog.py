@@ -26,6 +26,7 @@ from tallystick.renewals.expiries import Expiry
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background, limits
 from tallystick_gateway.billing.amounts import AmountFormat
+from tallystick_gateway.billing.disputes import read_disputes
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.billing.payer import Payee, ProviderState
 from tallystick_gateway.hub.registry import ProviderRegistry
@@ -37,6 +38,7 @@ from tallystick_gateway.monitoring.claim_check import ClaimCheck
 from tallystick_gateway.monitoring.cost_check import CostCheck
 from tallystick_gateway.monitoring.discount_check import discount_problems
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
+from tallystick_gateway.monitoring.node_check import node_problems
 from tallystick_gateway.monitoring.problem_list import announce, clock_jump
 from tallystick_gateway.problems.seller_problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog
@@ -118,6 +120,8 @@ class Watchdog:
         self._ledger = ledger
         self._checks: dict[str, _Check] = {
             "the leader": self._check_leader,
+            "the nodes": self._check_nodes,
+            "disputes": self._check_disputes,
             "claims": partial(self._collect, claims.problems),
             "uncharged calls": self._check_uncharged,
             "top-ups": self._check_top_ups,
@@ -244,6 +248,21 @@ class Watchdog:
                 return
             await asyncio.sleep(limits.PROBE_EVERY_S)
         found.note(ProblemKind.LEDGER_UNREACHABLE.of())
+
+    async def _check_nodes(self, found: CheckResults) -> None:
+        async for problem in node_problems(self._client, self._database, self._catalog.settings):
+            found.note(problem)
+
+    async def _check_disputes(self, found: CheckResults) -> None:
+        deadlines_ns = [
+            row.deadline_ns
+            for provider in [*self._providers]
+            for row in await read_disputes(self._client, provider.payee) or ()
+            if row.is_open_at(self._client.now_ns())
+        ]
+        if deadlines_ns:
+            count, when = f"{len(deadlines_ns):,}", format_instant(min(deadlines_ns))
+            found.note(ProblemKind.DISPUTES_OPEN.of(count=count, time=when))
 
     async def _collect(
         self, problems: Callable[[], AsyncIterator[Problem]], found: CheckResults

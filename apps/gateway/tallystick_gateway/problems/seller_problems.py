@@ -12,7 +12,12 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from tallystick_gateway.problems import claim_problems, server_problems, stripe_problems
+from tallystick_gateway.problems import (
+    claim_problems,
+    ledger_problems,
+    server_problems,
+    stripe_problems,
+)
 from tallystick_gateway.problems.wording import Wording
 
 _CHANGING_VALUES: Final = {
@@ -77,12 +82,11 @@ class ProblemKind(Enum):
         "certificate:",
         "tallystick node renew %(directory)s --profile %(profile)s",
     )
-    NODE_DOWN = Wording(
-        "Node %(node)s is down: see %(log)s.",
-        "If its data is lost, move %(directory)s aside, copy the offline folder to %(keys)s, and "
-        "recover the node:",
-        "tallystick node recover %(directory)s",
-    )
+    LAST_NODE_DOWN = ledger_problems.LAST_NODE_DOWN
+    LAST_NODE_DOWN_WITHOUT_BACKUP = ledger_problems.LAST_NODE_DOWN_WITHOUT_BACKUP
+    NODE_DOWN = ledger_problems.NODE_DOWN
+    NODE_ABSENT = ledger_problems.NODE_ABSENT
+    LOCAL_NODE_ABSENT = ledger_problems.LOCAL_NODE_ABSENT
     LEDGER_UNREACHABLE = Wording(
         "The ledger is unreachable, so calls are refused.",
         "Start the nodes that this command cannot reach from the gateway's machine, or open their "
@@ -310,7 +314,9 @@ class ProblemKind(Enum):
         "restarts its nodes. For details, run:",
         "tallystick status",
     )
+    OPERATORS_FINDING = ledger_problems.OPERATORS_FINDING
 
+    NO_RECENT_BACKUP = ledger_problems.NO_RECENT_BACKUP
     NO_BACKUP = Wording(
         "The shop has no backup, so a lost disk would lose every balance.",
         "Stop the shop, bring back `keys/`, and start it once with a location on another machine:",
@@ -424,6 +430,12 @@ class ProblemKind(Enum):
         _NEW_FLOAT_KEY,
     )
 
+    DISPUTES_OPEN = Wording(
+        "Disputes that await an answer: %(count)s. The next deadline is %(time)s UTC.",
+        "Accept or reject each in the console, or with `tallystick dispute`. Without an answer, a "
+        "dispute counts as rejected.",
+        page="/disputes",
+    )
     WAIVER_REFUSED = claim_problems.WAIVER_REFUSED
     CLAIM_OPEN = claim_problems.CLAIM_OPEN
     PROVIDER_CLAIM_OPEN = claim_problems.PROVIDER_CLAIM_OPEN

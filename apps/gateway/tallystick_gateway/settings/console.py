@@ -25,8 +25,8 @@ class Console(Section):
         keep_days: The days of single calls in the console's cache. Older calls are read from the
             ledger on request. A refund needs its call, for up to 90 days.
         notice: A line of text at the top of each page.
-        node_metrics: The nodes' Prometheus addresses, such as `["10.0.0.1:7601"]`. The operator's
-            page reads disks and certificates there, because the gateway has no operator's key.
+        node_metrics: The nodes' Prometheus addresses, such as `["10.0.0.1:7601"]`. The gateway
+            reads disks, certificates and backups there, because it has no operator's key.
         trusted_proxies: The networks of the proxies whose `X-Forwarded-For` is believed, such as
             `["100.64.0.0/10"]`. If unset: all addresses that are not public.
         oidc: Turns on single sign-on.

@@ -28,6 +28,7 @@ from tallystick_gateway.store.schema import (
     WORKERS,
 )
 
+SHOP_REPORTER: Final = "shop"
 _REMOVAL_LIFE_S: Final = 86_400  # long enough for somebody to see the alert
 _PROBLEMS_LIFE_S: Final = 120  # four rounds of checks
 _IS_FINDING: Final = PROBLEMS.c.replica.startswith(FINDING_PREFIX)
@@ -188,6 +189,11 @@ def read_problems(database: Database) -> list[Problem] | None:
     reports = _read(database, PROBLEMS, ~_IS_FINDING)
     found = {each.id: each for report in reports for each in _decode(report)}
     return [*found.values()] if reports else None
+
+
+def is_in_shop(database: Database) -> bool:
+    """Whether a shop runs this gateway, and so reports on the ledger's nodes and its backup."""
+    return bool(_read(database, PROBLEMS, PROBLEMS.c.replica.endswith(SHOP_REPORTER)))
 
 
 def read_findings(database: Database) -> dict[str, Problem]:

@@ -12,9 +12,9 @@ from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.commands.cluster import make_cluster
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_console.reports.operator_nodes import read_nodes
 from tallystick_console.web.text import templates
 from tallystick_gateway import ApiKeys
+from tallystick_gateway.monitoring.node_check import read_nodes
 from tallystick_gateway.store import uncharged_calls
 from tallystick_gateway.store.logins import Login, Logins, Role
 
@@ -49,10 +49,10 @@ def test_operator_page_shows_outages_and_uncharged_calls(tmp_path):
                 browser.post("/login", data={"secret": link})
                 text = wait_for(browser, "taking part 3 / 3", f"{upstream} Unreachable", "#0 Ready")
                 assert f"<i>m {call.hold} too late 0.25 USD" in text
-                assert "tallystick status --check" in text
+                assert "tallystick backup" in text
                 assert wait_for(browser, "days left").count("days left") == 3
                 stop_nodes(layout, [3])
-                wait_for(browser, "taking part 2 / 3", "Node 3 does not take part")
+                wait_for(browser, "taking part 2 / 3", "cluster start --node 3")
                 wait_for(browser, f"{layout.nodes[2].metrics} Unreachable")
                 stop_nodes(layout)
                 wait_for(browser, "No node responds", "too late", upstream)

@@ -13,7 +13,7 @@ from tests.apps.gateway.monitoring.renewing import apply, quick_checks
 from tests.apps.gateway.monitoring.server_failures import FAILURES, quick_tests
 from tests.apps.gateway.monitoring.webhook_receiver import receiver
 
-from tallystick import Client
+from tallystick import Client, CorrectionReason
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import ApiKeys, Route, limits
@@ -41,12 +41,19 @@ CURED_IN_A_SHOP = """
 CURED_BY_A_WORKER = ["CLAIM_OPEN", "PROVIDER_CLAIM_OPEN", "PROVIDER_CLAIMS_LEFT_OUT"]
 # top_up/test_chargebacks.py does so for these.
 CURED_BY_A_WORKER += ["REFUND_NOT_COVERED", "REFUND_NEEDS_REVIEW", "STRIPE_EVENT_UNREADABLE"]
+# tests/browser/test_cures.py follows the cures of these on the page Health.
+CURED_IN_A_BROWSER = """
+    LAST_NODE_DOWN LAST_NODE_DOWN_WITHOUT_BACKUP LOCAL_NODE_ABSENT NO_RECENT_BACKUP
+"""
+# The ledger's operator cures these on other machines. test_node_check.py finds them.
+LEFT_TO_AN_OPERATOR = ["NODE_ABSENT", "OPERATORS_FINDING"]
 
 
 def test_every_kind_of_problem_is_cured_by_a_test():
     sources = "".join(x.read_text("utf-8") for x in Path(__file__).parents[3].rglob("*.py"))
     named = re.findall(r"cured\([^,]*,\s+ProblemKind\.(\w+)", sources)
     named += CURED_IN_A_SHOP.split() + CURED_BY_A_WORKER
+    named += CURED_IN_A_BROWSER.split() + LEFT_TO_AN_OPERATOR
     assert {*(ProblemKind[name] for name in named), *FAILURES} == {*ProblemKind}
 
 
@@ -119,3 +126,13 @@ async def test_further_problems_of_a_gateway(place, receiver, monkeypatch):
     await asyncio.to_thread(stop_nodes, layout)
     async with cured(hub.directory, ProblemKind.LEDGER_UNREACHABLE):
         await asyncio.to_thread(start_all, layout, 120)
+
+
+@pytest.mark.thorough
+async def test_a_dispute_is_listed_until_it_is_answered(place):
+    key, payer = await place.hub.customer("ann")
+    await place.start()
+    number, disputes = await place.receipt(key, provider="lab-a"), place.hub.client.disputes
+    await disputes.open(number, 1, CorrectionReason.OTHER, answer_within_s=600, signer=payer.signer)
+    async with cured(place.hub.directory, ProblemKind.DISPUTES_OPEN, "answer: 1."):
+        await disputes.answer(number, 0, signer=place.hub.labs["lab-a"].owner)
