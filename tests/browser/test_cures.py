@@ -37,7 +37,8 @@ def wait_for(page, text, *, is_listed=True):
     problem, deadline = page.locator(".problems li", has_text=text), time.monotonic() + 150
     while True:
         page.goto(page.url)
-        if not page.get_by_text("reloads by itself").count() and problem.count() == is_listed:
+        page.get_by_role("heading", name="Nodes", exact=True).wait_for()  # it may reload by itself
+        if problem.count() == is_listed:
             return problem
         assert time.monotonic() < deadline, page.inner_text("main")
         time.sleep(1)

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -15,7 +14,6 @@ from tallystick import (
     Client,
     NameId,
     Signer,
-    TallystickError,
 )
 from tallystick.statements import reports
 from tallystick.statements.cache.sqlite_projection import Followed
@@ -168,13 +166,15 @@ class ConsoleContext:
         return secret
 
     def names(self, ids: Iterable[bytes | None]) -> Callable[[bytes | None], str]:
-        """Returns a function for the texts of these models, meters and regions."""
+        """Returns a function for the texts of these models, meters and regions.
+
+        It raises if the ledger is unreachable, because names decide what a sum counts.
+        """
         if len(self._names) > limits.MAX_CACHED_NAMES:
             self._names = {b"": ""}
         known = self._names
         if missing := {NameId(each) for each in ids if each and each not in known}:
-            with suppress(TallystickError):  # the page shows ids instead
-                known |= {x.id: x.text for x in self.ledger.names.get(missing).values()}
+            known |= {x.id: x.text for x in self.ledger.names.get(missing).values()}
         return lambda each: known.get(each or b"", short_id(each or b""))
 
     def customer_names(self, viewer: Viewer, accounts: Collection[bytes]) -> dict[bytes, str]:
@@ -204,6 +204,11 @@ class ConsoleContext:
         if card and card not in self._rates and (listed := self.ledger.cards.read(card)):
             self._rates[card] = fee_rate(listed) or 0
         return self._rates.get(card, 0) if card else 0
+
+    def overpaid_commission(self, member: JoinedProvider) -> int:
+        """Returns the commission that the hub has collected on sales that were then refunded."""
+        rate = self.commission_rate(self.providers()[member.file.account_id])
+        return max(0, -member.totals.due(rate))
 
     def _save_lost_calls(self, projection: SlimProjection, state: Followed, from_ns: int) -> None:
         """Saves an account's cached calls from `from_ns` on, with their names."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tallystick import AuditRead
+from tallystick.statements.commission import FEE_METER
 from tallystick.texts.timestamps import LAST_NS
 from tallystick_cli.commands.trail import (
     NodeReads,
@@ -154,9 +155,11 @@ class AuditSync:
         usage: dict[str, dict[tuple[str, str], Counter[str]]] = {}
         for key, used in totals.usage.items():
             month, payee, region = key.split()
-            rows = usage.setdefault(month, {})
-            row = rows.setdefault((owner(payee), texts.get(region, "")), Counter())
-            row.update({texts.get(meter, meter): quantity for meter, quantity in used.items()})
+            # A hub's commission is metered too, but in money.
+            for meter in (each for each in used if texts.get(each) != FEE_METER):
+                rows = usage.setdefault(month, {})
+                row = rows.setdefault((owner(payee), texts.get(region, "")), Counter())
+                row[texts.get(meter, meter)] += used[meter]
         return AuditSummary(totals.next_sequence - 1, money, subsidies[::-1], usage)
 
 

@@ -1,5 +1,6 @@
 """A customer's overview: balance, holds, limits, grants, and its spending."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -37,29 +38,28 @@ class AccountFunds:
     grants: tuple[Grant, ...] = ()
     claims: list[ClaimRow] = field(default_factory=list)
     mandates: list[tuple[str, MandateRow]] = field(default_factory=list)
+    model_name: Callable[[bytes], str] = bytes.hex
 
 
 @PAGES.get("/account", Role.CUSTOMER, menu=translatable("Overview"))
 def overview(console: ConsoleContext, visit: PageRequest) -> Response:
     viewer = visit.who
-    funds = visit.attempt(lambda: _read_funds(console, viewer, visit.payer))
     console.follower.refresh()
     period = chart_period(visit)
     selection = visible_charges(console, viewer, period)
     agreement = console.follower.agreement(selection.accounts)
     by = Dimension.DAY, Dimension.MODEL, *BY_PAYER
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
-    summary = summarize(console, sums)
-    grants = funds.grants if funds else ()
+    summary = visit.attempt(lambda: summarize(console, sums))
+    funds = visit.attempt(lambda: _read_funds(console, viewer, visit.payer))
     return visit.render(
         "account",
         period=period,
         funds=funds,
-        model_name=console.names(x for each in grants for x in each.models or ()),
         now_ns=console.database.now_ns(),
         providers=console.providers(),
         summary=summary,
-        chart=build_chart(summary, period),
+        chart=summary and build_chart(summary, period),
         agreement=agreement,
     )
 
@@ -80,6 +80,7 @@ def _read_funds(console: ConsoleContext, viewer: Viewer, payer: Payer) -> Accoun
             read_limits(console.async_ledger, signer, account, payees, payer.budget_level)
         )
         funds.grants = _usable_grants(console, signer, account)
+        funds.model_name = console.names(x for each in funds.grants for x in each.models or ())
         funds.holds = _own_holds(console, viewer, account, signer) if account.debits_pending else []
     return funds
 

@@ -35,6 +35,7 @@ from tallystick_console.pages.summaries import visible_charges
 from tallystick_console.reports.call_details import CallDetails, CallReader
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.billing.pricing import listed_price
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Role
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
@@ -56,7 +57,12 @@ def call(console: ConsoleContext, visit: PageRequest) -> Response:
         details = visit.attempt(lambda: _reader(console, visit, charge).details())
     name, prices = console.names(charge.total.used), (details or CallDetails()).prices or {}
     meters = [
-        (name(meter), count, price, price and (count * price + MILLION // 2) // MILLION)
+        (
+            name(meter),
+            count,
+            price and listed_price(price),
+            price and (count * price + MILLION // 2) // MILLION,
+        )
         for meter, count in charge.total.used.items()
         for price in [prices.get(NameId(meter))]
     ]

@@ -66,14 +66,14 @@ def show_customer(
     selection = replace(visible_charges(console, visit.who, period), customers=[customer.id])
     agreement = console.follower.agreement(selection.accounts)
     by = Dimension.DAY, Dimension.MODEL, *BY_PAYER
-    daily = summarize(
-        console, console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
-    )
-    sums = console.follower.read(
+    days = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
+    keys = console.follower.read(
         lambda x: reports.sums(x, selection, Dimension.END_USER, *BY_PAYER)
     )
-    summary = summarize(console, sums)
-    by_key = dict([*summary.by(lambda group: group.end_user or b"").items()][: limits.TOP_ROWS])
+    daily = visit.attempt(lambda: summarize(console, days))
+    summary = visit.attempt(lambda: summarize(console, keys))
+    ranked = summary.by(lambda group: group.end_user or b"") if summary else {}
+    by_key = dict([*ranked.items()][: limits.TOP_ROWS])
     standing = visit.attempt(lambda: _standing(console, customer)) or Standing()
     return visit.render(
         "customer",
@@ -83,12 +83,12 @@ def show_customer(
         added=added,
         period=period,
         standing=standing,
-        chart=build_chart(daily, period),
+        chart=daily and build_chart(daily, period),
         latest=visit.attempt(lambda: _latest_calls(console, visit, selection)),
         claims=standing.account and visit.attempt(lambda: console.run(service.claims(customer))),
         providers=console.providers(),
         state=visit.attempt(lambda: console.run(service.state(customer))),
-        total=summary.total(),
+        total=summary and summary.total(),
         by_key=by_key,
         key_names=console.key_names(visit.who, [customer.id], by_key),
         credits=top_ups and console.run(top_ups.credits(customer.id, limit=limits.TOP_ROWS)),

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Self
 
-from tallystick import AccessDenied, AccountRow, PrincipalId
+from tallystick import AccessDenied, AccountFlags, AccountRow, PrincipalId
 from tallystick_console.console import ConsoleContext
 from tallystick_gateway.billing.grants import Grant, is_trial, read_grants, usable_grants
 
@@ -33,6 +33,15 @@ class Standing:
         grants = tuple(grants)
         trials = (each.state for each in grants if is_trial(each.state, seller))
         return cls(account, grants, sum(each.left + each.held for each in trials))
+
+    @property
+    def is_closed(self) -> bool:
+        return self.account is not None and AccountFlags.CLOSED in self.account.flags
+
+    @property
+    def available(self) -> int:
+        """A closed account keeps its credit limit, but cannot use it."""
+        return 0 if self.account is None or self.is_closed else self.account.available
 
     @property
     def type(self) -> CustomerType:

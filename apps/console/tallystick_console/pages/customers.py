@@ -18,7 +18,12 @@ from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.customer import show_customer
 from tallystick_console.pages.customer_types import Standing, read_open_claims, read_standings
 from tallystick_console.pages.forms import rejections
-from tallystick_console.pages.summaries import BY_PAYER, SummaryRow, summarize, visible_charges
+from tallystick_console.pages.summaries import (
+    BY_PAYER,
+    SummaryRow,
+    summarize_amounts,
+    visible_charges,
+)
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.jobs import MonthlyJobs, waiting_page
 from tallystick_console.web.site import PageRequest, Pages
@@ -77,7 +82,7 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
 
 def _spending(console: ConsoleContext, selection: Selection) -> dict[bytes | None, SummaryRow]:
     sums = console.follower.read(lambda x: reports.sums(x, selection, *BY_PAYER))
-    return summarize(console, sums).by(lambda group: group.customer)
+    return summarize_amounts(console, sums).by(lambda group: group.customer)
 
 
 @PAGES.get("/customers.csv", Role.SELLER)
@@ -126,7 +131,7 @@ def _csv_rows(
         amounts = {"spent": spent.net, "open_claims": claims.get(customer.id, 0)}
         if standing.account:
             amounts |= {
-                "available": standing.account.available,
+                "available": standing.available,
                 "credit_limit": standing.account.credit_limit,
                 "trial_credit": standing.trial_credit,
                 "balance": standing.account.balance,

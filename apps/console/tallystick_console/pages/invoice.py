@@ -61,6 +61,7 @@ def _write(
     }
     named = console.customer_names(viewer, parties)
     named |= {account: each.name for account, each in providers.items()}
+    named[console.account] = console.settings.name
     names = Names(lambda x: named.get(x, ""), name=cache(lambda x: console.names([x])(x)))
     own = console.own_accounts.find(read_payers(projection, selection).third_parties)
     reports.write_invoice_of(

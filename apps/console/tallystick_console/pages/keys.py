@@ -16,7 +16,7 @@ from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.limits import ROWS_PER_PAGE
 from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
-from tallystick_console.pages.summaries import BY_PAYER, summarize, visible_charges
+from tallystick_console.pages.summaries import BY_PAYER, summarize_amounts, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
@@ -62,7 +62,7 @@ def keys(
         labels={tag: label_of(key) for tag, key in visible.items()},
         may_rotate=partial(rules.may_rotate, viewer.actor),
         may_revoke=partial(rules.may_revoke, viewer.actor),
-        spent=summarize(console, sums).by(lambda group: (group.end_user or b"").hex()),
+        spent=summarize_amounts(console, sums).by(lambda group: (group.end_user or b"").hex()),
         secret=secret,
         added=added,
         is_expired=is_expired,

@@ -20,4 +20,5 @@ def lost_calls(console: ConsoleContext, visit: PageRequest) -> Response:
     start, size = visit.number(visit.query("start"), most=2**32), limits.ROWS_PER_PAGE
     calls = [*islice(read_lost_calls(console.database), start, start + size + 1)]
     following = start + size if calls[size:] else 0
-    return visit.render("lost_calls", calls=calls[:size], following=following)
+    total = sum(each.amount for each in read_lost_calls(console.database))
+    return visit.render("lost_calls", calls=calls[:size], following=following, total=total)

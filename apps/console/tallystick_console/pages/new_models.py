@@ -164,8 +164,10 @@ def _render(console: ConsoleContext, visit: PageRequest, rows: list[_Row]) -> Re
     )
 
 
-def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> Decimal | None:
-    """Returns what a call without a cap holds, at the vendor's prices until the row has its own."""
+def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> tuple[Decimal, int] | None:
+    """Returns what a call without a cap holds, and the output limit. The vendor's prices apply
+    until the row has its own.
+    """
     try:
         if not row.prices and row.cost and row.cost.is_in(console.settings.unit):
             max_input = prompt_limit(visit, row.fields["max_input"])
@@ -177,7 +179,7 @@ def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> Decimal 
         cap = min(ceiling, MIN_AUTO_CAP if default == AUTO else default or ceiling)
     except (PageError, Rejected):  # `sell_models` reports it
         return None
-    return output_hold(prices, cap)
+    return output_hold(prices, cap), ceiling
 
 
 def _proposal(console: ConsoleContext, facts: ModelFacts) -> dict[str, str]:

@@ -10,7 +10,7 @@ from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.pages.summaries import Sales, build_chart
-from tallystick_console.web.site import PageRequest, Pages
+from tallystick_console.web.site import PageRequest, Pages, Period
 from tallystick_console.web.text import translatable
 from tallystick_gateway.monitoring.problem_list import dismiss, list_problems
 from tallystick_gateway.store import status
@@ -21,35 +21,44 @@ PAGES: Final = Pages[ConsoleContext]()
 
 @PAGES.get("/overview", Role.SELLER, menu=translatable("Overview"))
 def overview(console: ConsoleContext, visit: PageRequest) -> Response:
-    """Asks the ledger only about new names and grants, so that the page opens in an outage."""
+    """Also opens in an outage, if necessary without the sales."""
     if month := visit.query("month"):
         return visit.redirect("/revenue", month=month)
     period = visit.last_30_days()
     console.follower.refresh()
-    sales = Sales(console, visit, period)
-    largest, everything = sales.top_customers(limits.OVERVIEW_ROWS), sales.by_day_and_model()
-    ever = replace(sales.selection, from_ns=0)
-    is_new = not (everything.sums or console.follower.read(lambda x: reports.sums(x, ever)))
-    summary = everything.without_commission(console.account)
-    customers, low = largest(), console.balances.low()
+    sales = visit.attempt(lambda: _sales(console, visit, period))
+    low = console.balances.low()
     shown_low = [*low][: limits.OVERVIEW_ROWS]
     console.balances.is_wanted.set()
     return visit.render(
         "overview",
         period=period,
         problems=list_problems(console.database),
-        total=summary.total(),
-        chart=build_chart(summary, period),
-        customers=customers,
-        models=dict([*summary.by_model().items()][: limits.OVERVIEW_ROWS]),
-        names=console.customer_names(visit.who, {*customers, *shown_low}),
+        **sales or {"total": None, "progress": None},
+        low_names=console.customer_names(visit.who, shown_low),
         low=low,
         shown_low=shown_low,
         low_days=limits.LOW_DAYS,
         has_swept=console.balances.has_swept,
-        progress=_progress(console) if is_new else None,
-        agreement=sales.agreement,
+        has_offers=any(each.prices for each in status.read_offers(console.database)),
     )
+
+
+def _sales(console: ConsoleContext, visit: PageRequest, period: Period) -> dict[str, object]:
+    sales = Sales(console, visit, period)
+    largest, everything = sales.top_customers(limits.OVERVIEW_ROWS), sales.by_day_and_model()
+    ever = replace(sales.selection, from_ns=0)
+    is_new = not (everything.sums or console.follower.read(lambda x: reports.sums(x, ever)))
+    summary, customers = everything.without_commission(console.account), largest()
+    return {
+        "total": summary.total(),
+        "chart": build_chart(summary, period),
+        "customers": customers,
+        "models": dict([*summary.by_model().items()][: limits.OVERVIEW_ROWS]),
+        "names": console.customer_names(visit.who, customers),
+        "progress": _progress(console) if is_new else None,
+        "agreement": sales.agreement,
+    }
 
 
 @PAGES.post("/overview/dismiss", Role.SELLER, form_page=overview)

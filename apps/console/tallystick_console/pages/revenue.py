@@ -7,7 +7,7 @@ from starlette.responses import Response
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.summaries import Sales, build_chart, chart_period
-from tallystick_console.web.site import PageRequest, Pages, Period
+from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_console.web.text import translatable
 from tallystick_gateway.store import status
 from tallystick_gateway.store.logins import Role
@@ -20,7 +20,7 @@ PAGES: Final = Pages[ConsoleContext]()
 def revenue(console: ConsoleContext, visit: PageRequest) -> Response:
     console.follower.refresh()
     period = chart_period(visit)
-    sales = Sales(console, visit, period, _rates(console, visit))
+    sales = Sales(console, visit, period, _rates(console, visit.who))
     largest = sales.top_customers(limits.TOP_ROWS)
     values = _shared_values(console, visit, period, sales)
     top = largest()
@@ -34,21 +34,22 @@ def earnings(console: ConsoleContext, visit: PageRequest) -> Response:
     database, signer = console.database, provider.payee.signer
     console.follower.refresh()
     members = ProviderStore(database).all() if provider.member else []
+    member = next((each for each in members if each.file.account_id == account), None)
     period = chart_period(visit)
-    sales = Sales(console, visit, period, _rates(console, visit))
+    sales = Sales(console, visit, period, _rates(console, visit.who))
     return visit.render(
         "earnings",
         **_shared_values(console, visit, period, sales),
         account=visit.attempt(lambda: console.ledger.accounts.get(account, signer=signer)),
-        member=next((each for each in members if each.file.account_id == account), None),
+        member=member,
+        overpaid=member and console.overpaid_commission(member),
         upstreams=[x for x in status.read_upstreams(database) if x.account == account.hex()],
         attempts=status.read_attempts(database).get(provider.name, {}),
     )
 
 
-def _rates(console: ConsoleContext, visit: PageRequest) -> dict[bytes | None, int]:
-    providers = console.visible_providers(visit.who).items()
-    return visit.attempt(lambda: {x: console.commission_rate(y) for x, y in providers}) or {}
+def _rates(console: ConsoleContext, viewer: Viewer) -> dict[bytes | None, int]:
+    return {x: console.commission_rate(y) for x, y in console.visible_providers(viewer).items()}
 
 
 def _shared_values(

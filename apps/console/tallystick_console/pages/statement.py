@@ -28,8 +28,10 @@ from tallystick_console.reports.unit_prices import Prices, UsageByPrice, daily_s
 from tallystick_console.web import text
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
+from tallystick_gateway.billing.pricing import listed_price
 from tallystick_gateway.customers.lookup import Customer
 from tallystick_gateway.settings import Console, Settings
+from tallystick_gateway.store import debits
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -37,7 +39,7 @@ _T = TypeVar("_T")
 
 
 class PricedLine(NamedTuple):
-    """A line of usage. `provider` is empty if the item has only one price."""
+    """A line of usage. `provider` is empty unless providers have different prices."""
 
     model: str
     meter: str
@@ -87,6 +89,9 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
         has_title=has_title,
         balances=is_whole_account
         and _read(visit, lambda: _balances(console, customer, selection, paid)),
+        debit_kinds={
+            x.sequence: x.kind for x in debits.of_account(console.database, customer.account)
+        },
         priced=priced,
         unpriced=_unpriced_amounts(summary, priced),
         period=period,
@@ -167,11 +172,13 @@ def _priced_lines(
     prices = defaultdict[tuple[str, str], set[int]](set)
     for line in found:  # by name, because each provider has its own IDs
         prices[name(line.model), name(line.meter)].add(line.price)
+    has_several = len({line.provider for line in found}) > 1
     quantities = Counter[tuple[str, str, str, int]]()
     for line, count in found.items():
         model, meter = name(line.model), name(line.meter)
-        provider = providers[AccountId(line.provider)].name if len(prices[model, meter]) > 1 else ""
-        quantities[model, meter, provider, line.price] += count
+        is_named = has_several and len(prices[model, meter]) > 1
+        provider = providers[AccountId(line.provider)].name if is_named else ""
+        quantities[model, meter, provider, listed_price(line.price)] += count
     lines = (PricedLine(*item, count) for item, count in quantities.items())
     return sorted(
         lines, key=lambda x: (x.model, BY_LABEL.get(x.meter, Meter.UNKNOWN), x.price, x.provider)

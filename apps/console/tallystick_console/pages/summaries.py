@@ -104,6 +104,11 @@ class ChargeSummary:
 
 
 def summarize(console: ConsoleContext, sums: Mapping[Group, Sum]) -> ChargeSummary:
+    """Like `summarize_amounts`, but also with models and tokens, which can need the ledger."""
+    return replace(summarize_amounts(console, sums), name=_names(console, sums))
+
+
+def summarize_amounts(console: ConsoleContext, sums: Mapping[Group, Sum]) -> ChargeSummary:
     """Summarizes customers' spending. Sums grouped `BY_PAYER` also show what grants have paid.
 
     To a customer, the seller's grants are like any sponsor's. So the rows have no `discounts`, and
@@ -121,7 +126,7 @@ def summarize(console: ConsoleContext, sums: Mapping[Group, Sum]) -> ChargeSumma
         # All time is searched, because `sums` does not say which period it covers.
         ever = Selection([*console.providers()], customers=customers)
         payers = console.follower.read(lambda projection: read_payers(projection, ever))
-    return ChargeSummary(sums, _names(console, sums), payers=payers)
+    return ChargeSummary(sums, lambda _: "", payers=payers)
 
 
 def _names(console: ConsoleContext, sums: Mapping[Group, Sum]) -> Callable[[bytes | None], str]:
@@ -158,10 +163,8 @@ class Sales:
         self.selection = visible_charges(console, visit.who, period)
         self.agreement = console.follower.agreement(self.selection.accounts)
         payers = console.follower.read(lambda projection: read_payers(projection, self.selection))
-        # A provider's own grants are discounts. If the ledger is unreachable, their owner is not
-        # known, and they count as a sponsor's.
-        own = visit.attempt(lambda: console.own_accounts.find(payers.third_parties))
-        self._payers = replace(payers, own_accounts=own or {})
+        own = console.own_accounts.find(payers.third_parties)  # their grants are discounts
+        self._payers = replace(payers, own_accounts=own)
 
     def by_day_and_model(self) -> ChargeSummary:
         """Returns the sales by day and model, including the commission that a hub has collected."""

@@ -54,24 +54,25 @@ def team_page(
 ) -> Response:
     team = _team(console, visit)
     state = visit.attempt(lambda: console.run(console.customers.state(team)))
-    members = state.members if state else []
-    found = _search(members, visit.query("search"))
     start, size = visit.number(visit.query("start")), limits.ROWS_PER_PAGE
     console.follower.refresh()
     selection = _charges(console, visit, team)
     agreement = console.follower.agreement(selection.accounts)
-    spent = _spending(console, selection, team, lambda key: key.member_id)
+    spent = visit.attempt(lambda: _spending(console, selection, team, lambda key: key.member_id))
+    members = state.members if state and spent is not None else []
+    found = _search(members, visit.query("search"))
     return visit.render(
         "team",
         team=team,
         state=state,
+        is_read=state is not None and spent is not None,
         of_team=_query(visit, team),
         members=found[start : start + size],
         count=sum(each.member.identity != MAIN for each in members),
         most=MAX_TEAM_MEMBERS,
         following=start + size if len(found) > start + size else 0,
         period=visit.month(),
-        spent=spent,
+        spent=spent or {},
         default=json.loads(team.default_budget or "{}"),
         secrets=secrets,
         imported=imported,

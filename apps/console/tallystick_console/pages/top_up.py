@@ -22,6 +22,7 @@ from tallystick_gateway.problems.errors import (
     NameTaken,
     NotFound,
 )
+from tallystick_gateway.store import debits
 from tallystick_gateway.store.logins import Role
 from tallystick_gateway.top_up import TopUps, payment_url
 
@@ -43,6 +44,7 @@ def top_up(console: ConsoleContext, visit: PageRequest) -> Response:
         credits=top_ups
         and console.run(top_ups.credits(payer.account, limit=limits.TOP_ROWS, before=before)),
         page_size=limits.TOP_ROWS,
+        debits=debits.of_account(console.database, payer.account.hex(), limits.ROWS_PER_PAGE),
     )
 
 

@@ -83,6 +83,8 @@ class Balances:
     def low(self) -> dict[bytes, BalanceReading]:
         """Returns the customers that are running low, those with the fewest days left first."""
         found = [x for x in [*self._readings.items()] if x[1].days_left < limits.LOW_DAYS]
+        closed = self._lookup.closed_among(account for account, _ in found)
+        found = [each for each in found if each[0] not in closed]
         return dict(sorted(found, key=lambda each: (each[1].days_left, -each[1].spent)))
 
     def run(self) -> None:

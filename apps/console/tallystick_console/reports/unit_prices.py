@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta, tzinfo
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from tallystick import AccessDenied, ArchiveUnavailable, NameId
 from tallystick.statements import reports
@@ -23,6 +23,7 @@ from tallystick.texts.timestamps import start_of
 from tallystick_console import limits
 
 Prices = Mapping[NameId, int | None]
+_CALLS: Final = (EntryKind.CHARGE, EntryKind.USAGE)  # a free call has only usage
 
 
 class PricedMeter(NamedTuple):
@@ -34,7 +35,7 @@ class PricedMeter(NamedTuple):
 
 def daily_sums(projection: Projection, selection: Selection, zone: tzinfo) -> dict[Group, Sum]:
     by = Dimension.DAY, Dimension.PROVIDER, Dimension.MODEL
-    return reports.sums(projection, replace(selection, kinds=[EntryKind.CHARGE]), *by, zone=zone)
+    return reports.sums(projection, replace(selection, kinds=_CALLS), *by, zone=zone)
 
 
 class UsageByPrice:
@@ -54,7 +55,7 @@ class UsageByPrice:
         self, selection: Selection, zone: tzinfo, sums: Mapping[Group, Sum]
     ) -> Counter[PricedMeter]:
         """Returns the quantities in `daily_sums`, without the calls whose prices it cannot find."""
-        charges = replace(selection, kinds=[EntryKind.CHARGE])
+        charges = replace(selection, kinds=_CALLS)
         with suppress(ArchiveUnavailable):
             for group, total in sorted(sums.items(), reverse=True):
                 if group.day and group.model and not self._add(group, total):

@@ -173,14 +173,13 @@ class Pricing:
     def listed(self) -> dict[str, int]:
         """Returns the prices of all length bands, in minor units per million tokens.
 
-        The keys are a route's price names, such as `input` and `input_above_32000`. The lowest
-        price that a quote can have stands for free, and is listed as 0.
+        The keys are a route's price names, such as `input` and `input_above_32000`.
         """
         thresholds = {0, *(line.above for line in (self.card.lines if self.card else ()))}
         return from_bands(
             {
                 above: {
-                    meter.label: 0 if x == _NEARLY_FREE else x
+                    meter.label: listed_price(x)
                     # A band applies above its threshold, so this is its shortest prompt.
                     for meter, x in self.per_million(above + 1).items()
                 }
@@ -622,3 +621,8 @@ class QuoteSigner:
                 advice="Sell in a unit with nine decimals: `tallystick unit new`.",
             )
         return parsed
+
+
+def listed_price(price: int) -> int:
+    """Returns a price as people see it: the lowest price that a quote can have stands for free."""
+    return 0 if price == _NEARLY_FREE else price

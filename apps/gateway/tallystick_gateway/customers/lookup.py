@@ -42,6 +42,10 @@ class Lookup:
     def customer_names(self, accounts: Iterable[bytes]) -> dict[bytes, str]:
         return customers.names_of(self._database, accounts)
 
+    def closed_among(self, accounts: Iterable[bytes]) -> set[bytes]:
+        found = customers.find_all(self._database, (each.hex() for each in accounts))
+        return {each.id for each in found.values() if not each.is_open}
+
     def readers(self, accounts: Iterable[bytes]) -> list[Payer]:
         """Returns keys that can read these accounts on the ledger."""
         return key_lookups.spenders(self._keys, accounts)

@@ -26,8 +26,8 @@ MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
 CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment
 MISSING_ACCOUNT: Final = translatable("the account does not exist")
-HELD: Final = "it is held for review, because it was partly refunded or is disputed"
-DUPLICATE: Final = (
+HELD: Final = translatable("it is held for review, because it was partly refunded or is disputed")
+DUPLICATE: Final = translatable(
     "it is held for review, because the account has a payment with this ID and amount from another "
     "source. Cancel it. If it is a different payment, then credit it under another ID"
 )
