@@ -1,6 +1,6 @@
 """The seller's page for one customer, with all that it can do to that customer."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -43,6 +43,7 @@ from tallystick_gateway.problems.seller_problems import Problem
 from tallystick_gateway.store import debits
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.store.logins import Role
+from tallystick_gateway.store.payments import Payments
 
 PAGES: Final = Pages[ConsoleContext]()
 _PATH: Final = "/customers/{account}"
@@ -121,8 +122,9 @@ def _latest_calls(
 @PAGES.post(f"{_PATH}/details", Role.SELLER, form_page=customer_page)
 def change_details(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
-    display_name = visit.field("display_name")
-    contact = visit.field("contact")
+    display_name, contact = (
+        visit.field(name) if visit.is_edited(name) else None for name in ("display_name", "contact")
+    )
     with rejections(visit):
         console.run(console.customers.edit(customer, display_name=display_name, contact=contact))
     return _done(visit)
@@ -141,7 +143,8 @@ def credit(console: ConsoleContext, visit: PageRequest) -> Response:
     customer, amount = _customer(console, visit), amount_field(console, visit)
     if console.top_ups is None:
         raise visit.not_found()
-    payment = _SOURCE, visit.field("reference") or visit.field("id"), customer.id, amount
+    known = (each.payment_id for each in Payments(console.database).credited(customer.id))
+    payment = _SOURCE, _payment_id(visit, known), customer.id, amount
     with rejections(visit):
         try:
             done = console.run(console.top_ups.credit(*payment))
@@ -150,10 +153,11 @@ def credit(console: ConsoleContext, visit: PageRequest) -> Response:
         except CreditHeld:
             return _done(visit, "held")
         except CreditConflict:
-            raise Rejected("This ID was already used with another amount.", "reference") from None
+            raise Rejected(
+                "This ID was already used for another customer or amount.", "reference"
+            ) from None
         except InvalidArgument:
-            message = "An ID has 1 to 128 ASCII characters, without spaces."
-            raise Rejected(message, "reference") from None
+            raise Rejected("An ID has 1 to 128 ASCII characters.", "reference") from None
         except CreditFailed:
             raise PageError(visit.gettext("This account cannot receive money."), 409) from None
     return _done(visit, "saved" if done.is_new else "repeated")
@@ -163,13 +167,23 @@ def credit(console: ConsoleContext, visit: PageRequest) -> Response:
 def debit(console: ConsoleContext, visit: PageRequest) -> Response:
     customer, amount = _customer(console, visit), amount_field(console, visit)
     kind = CHARGEBACK if visit.field("kind") == CHARGEBACK else RETURN
-    withdrawal_id = visit.field("reference") or visit.field("id")
+    earlier = {each.id: each for each in debits.of_account(console.database, customer.account)}
+    debit_id = _payment_id(visit, earlier)
     with rejections(visit):
-        done = console.run(console.customers.withdraw(customer, kind, withdrawal_id, amount))
-    return _done(visit, "saved" if done.amount == done.requested else "short")
+        done = console.run(console.customers.withdraw(customer, kind, debit_id, amount))
+    if debit_id in earlier:
+        return _done(visit, "already_taken")
+    return _done(visit, "taken" if done.amount == done.requested else "short")
 
 
-@PAGES.post(f"{_PATH}/key", Role.SELLER, form_page=customer_page)
+def _payment_id(visit: PageRequest, known: Iterable[str]) -> str:
+    """Returns the form's ID, spelled like a known one that differs from it only in case."""
+    typed = visit.field("reference") or visit.field("id")
+    same = [each for each in known if each.lower() == typed.lower()]
+    return same[0] if same and typed not in same else typed
+
+
+@PAGES.post(f"{_PATH}/key", Role.SELLER, form_page=customer_page, shows_secret=True)
 def replace_key(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
     added = added_with(console, visit, console.run(console.customers.first_key(customer)))

@@ -149,7 +149,7 @@ def _csv_rows(
     return rows
 
 
-@PAGES.post("/customers", Role.SELLER, form_page=customers)
+@PAGES.post("/customers", Role.SELLER, form_page=customers, shows_secret=True)
 def add(console: ConsoleContext, visit: PageRequest) -> Response:
     with rejections(visit):
         limit = {x: y for x, y in budget_fields(console, visit).items() if y is not None}

@@ -46,10 +46,13 @@ def rejections(visit: PageRequest) -> Iterator[None]:
     try:
         yield
     except Rejected as error:
+        field = "reference" if error.field == "id" else error.field  # `id` is a hidden default
         status = 409 if isinstance(error, NameTaken | Conflict) else 400
-        raise PageError(translate(error), status) from None
+        raise PageError(translate(error), status, field=field) from None
     except NameTaken:
-        raise PageError(visit.gettext("An API key already has this name."), 409) from None
+        raise PageError(
+            visit.gettext("An API key already has this name."), 409, field="name"
+        ) from None
     except DebitPending:
         message = visit.gettext(
             "A debit of this customer is still pending. Send this form again later."
@@ -57,6 +60,16 @@ def rejections(visit: PageRequest) -> Iterator[None]:
         raise PageError(message, 409) from None
     except NotFound:
         raise visit.not_found() from None
+
+
+@contextmanager
+def marking(field: str) -> Iterator[None]:
+    """Marks a form's field if the `with` body refuses it."""
+    try:
+        yield
+    except PageError as error:
+        error.field = field
+        raise
 
 
 @contextmanager
@@ -100,10 +113,11 @@ def amount_field(console: ConsoleContext, visit: PageRequest, most: int = MAX_AM
             "Invalid amount. Expected a number above 0 with at most %(digits)s decimals.",
             digits=exponent,
         )
-        raise PageError(message)
+        raise PageError(message, field="amount")
     if amount > most:
         limit = f"{decimal(most, exponent)} {unit}"
-        raise PageError(visit.gettext("The amount must be at most %(most)s.", most=limit))
+        message = visit.gettext("The amount must be at most %(most)s.", most=limit)
+        raise PageError(message, field="amount")
     return amount
 
 

@@ -72,7 +72,7 @@ def keys(
     )
 
 
-@PAGES.post("/keys", Role.CUSTOMER, form_page=keys)
+@PAGES.post("/keys", Role.CUSTOMER, form_page=keys, shows_secret=True)
 def create(console: ConsoleContext, visit: PageRequest) -> Response:
     parent, _ = visit.who.key, visit.gettext
     if parent is None or parent.parent:
@@ -80,7 +80,7 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
     try:
         secret = console.run(console.customers.add_child(parent, visit.field("label")))
     except NameTaken:
-        raise PageError(_("You already have a key with this name."), 409) from None
+        raise PageError(_("You already have a key with this name."), 409, field="label") from None
     except NotFound:
         raise visit.not_found() from None
     except InvalidArgument:
@@ -89,7 +89,7 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
             length=limits.MAX_LABEL_CHARACTERS,
             count=limits.MAX_CHILD_KEYS,
         )
-        raise PageError(message) from None
+        raise PageError(message, field="label") from None
     return keys(console, visit, secret)
 
 
@@ -103,8 +103,8 @@ def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
     return visit.redirect(_path(visit), done="revoked")
 
 
-@PAGES.post(f"{_SELLERS_PATH}/rotate", Role.SELLER, form_page=keys)
-@PAGES.post("/keys/rotate", Role.CUSTOMER, form_page=keys)
+@PAGES.post(f"{_SELLERS_PATH}/rotate", Role.SELLER, form_page=keys, shows_secret=True)
+@PAGES.post("/keys/rotate", Role.CUSTOMER, form_page=keys, shows_secret=True)
 def rotate(console: ConsoleContext, visit: PageRequest) -> Response:
     key = _chosen(console, visit)
     if key.revoked_at:

@@ -28,6 +28,7 @@ from tallystick_console.pages.price_fields import (
     main_meters,
     output_hold,
     own_band_fields,
+    plain_decimal,
     prompt_limit,
     read_own_bands,
     refresh_lists,
@@ -148,7 +149,14 @@ def sell_models(console: ConsoleContext, visit: PageRequest) -> Response:
         return _price_form(console, visit)
     if any(row.is_new_match for row in rows):
         raise PageError(visit.gettext("The vendor's prices below are new. Check them first."), 409)
-    models = [_new_model(console, visit, row) for row in rows]
+    _markup(visit)
+    models = []
+    for index, row in enumerate(rows):
+        try:
+            models.append(_new_model(console, visit, row))
+        except PageError as error:
+            message, field = f"{row.fields['model']}: {error.message}", f"{error.field}-{index}"
+            raise PageError(message, error.status, field=field) from None
     for row in rows:
         _require_complete(visit, row)
     with rejections(visit):
@@ -175,7 +183,7 @@ def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> tuple[De
         else:
             prices = console.models.clean_prices(row.prices, has_output=True)
         ceiling, _ = chat_limits(visit, row.fields["max_output"], "")
-        default = default_output(visit, row.fields["default_output"])
+        default = default_output(visit, row.fields["default_output"], ceiling)
         cap = min(ceiling, MIN_AUTO_CAP if default == AUTO else default or ceiling)
     except (PageError, Rejected):  # `sell_models` reports it
         return None
@@ -217,6 +225,7 @@ def _read_rows(console: ConsoleContext, visit: PageRequest) -> list[_Row]:
             row = _Row(facts, console.settings.unit, fields)
             for names in (*band_fields(facts, row.unit, (), METERS).values(), *row.own_bands):
                 fields |= {name: visit.field(f"{name}-{index}") for name in names.values()}
+            fields |= {x: plain_decimal(y) for x, y in fields.items() if split_name(x)[0] in METERS}
             rows.append(row)
     return rows
 
@@ -238,7 +247,7 @@ def _new_model(console: ConsoleContext, visit: PageRequest, row: _Row) -> NewMod
     prices = {x: price for x, price in proposed.items() if split_name(x)[0] in meters}
     row.prices = from_bands(by_band(prices | typed))
     if row.cost and not row.prices and row.cost.is_in(unit):
-        raise PageError(visit.gettext("Enter a markup, or your own prices."))
+        raise PageError(visit.gettext("Enter a markup, or your own prices."), field="input")
     with rejections(visit):
         console.models.clean_prices(row.prices, has_output=is_chat)
     require_price_changes(visit, prices | typed, own_bands.keys() & typed.keys())
@@ -259,7 +268,7 @@ def _new_model(console: ConsoleContext, visit: PageRequest, row: _Row) -> NewMod
         model,
         max_output=max_output,
         image_tokens=image_tokens,
-        default_output=default_output(visit, fields["default_output"]),
+        default_output=default_output(visit, fields["default_output"], max_output),
     )
 
 
@@ -301,12 +310,12 @@ def _require_complete(visit: PageRequest, row: _Row) -> None:
 
 
 def _markup(visit: PageRequest) -> Decimal | None:
-    text = visit.field("markup").rstrip("%\N{FULLWIDTH PERCENT SIGN} ")
+    text = plain_decimal(visit.field("markup").rstrip("%\N{FULLWIDTH PERCENT SIGN} "))
     if text and not _MARKUP.fullmatch(text):
         message = visit.gettext(
             "Invalid markup: %(value)s. Expected a percentage such as 10.", value=text[:40]
         )
-        raise PageError(message)
+        raise PageError(message, field="markup")
     return Decimal(text) if text else None
 
 

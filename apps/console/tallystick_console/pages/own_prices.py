@@ -17,11 +17,13 @@ from tallystick_console.pages.price_fields import (
     METERS,
     band_fields,
     chat_limits,
+    cheaper_bands,
     default_output,
     holds_very_much,
     main_meters,
     output_hold,
     own_band_fields,
+    plain_decimal,
     prompt_limit,
     read_own_bands,
     refresh_lists,
@@ -86,7 +88,7 @@ def own_prices(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.post("/own-prices", Role.SELLER, form_page=own_prices)
 def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
     model, seen = visit.form.get("model", ""), visit.field("before")
-    prices = {name: visit.field(name) for name in visit.form if split_name(name)[0] in BY_LABEL}
+    prices = _typed_prices(visit)
     added = read_own_bands(visit, visit.form, 1)
     if any(prices.get(name) for name in added):
         raise PageError(visit.gettext("That threshold has prices already. Change them in its row."))
@@ -98,7 +100,8 @@ def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
         new = console.models.clean_prices(prices, has_output=route.max_output > 0)
         refresh_lists(console, _own_upstreams(console.settings, route))
         shortfalls = _compare(console, model, route, new).shortfalls
-        if (is_confirmed or not shortfalls) and console.models.set_prices(
+        cheaper = cheaper_bands(new) - cheaper_bands(old)
+        if (is_confirmed or not (shortfalls or cheaper)) and console.models.set_prices(
             model, seen, new, is_confirmed=is_confirmed
         ):
             return show_when_applied(console, visit)
@@ -109,20 +112,35 @@ def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
         new=new,
         is_large=is_large_change(old, new),
         shortfalls=shortfalls,
+        cheaper=cheaper,
     )
+
+
+def _typed_prices(visit: PageRequest) -> dict[str, str]:
+    names = (each for each in visit.form if split_name(each)[0] in BY_LABEL)
+    return {name: plain_decimal(visit.field(name)) for name in names}
+
+
+def _edited_prices(visit: PageRequest) -> dict[str, str]:
+    """Returns what a refused form keeps. Its other fields get the prices that apply now."""
+    typed = _typed_prices(visit)
+    seen = dict(each.partition("=")[::2] for each in visit.field("before").split(","))
+    return {x: typed.get(x, "") for x in {*typed, *seen} if typed.get(x) != seen.get(x)}
 
 
 @PAGES.post("/own-prices/limits", Role.SELLER, form_page=own_prices)
 def change_limits(console: ConsoleContext, visit: PageRequest) -> Response:
     max_output, images = chat_limits(visit, visit.field("max_output"), visit.field("image_tokens"))
     max_input = prompt_limit(visit, visit.field("offered") or visit.field("max_input"))
-    default = default_output(visit, visit.field("moderate") or visit.field("default_output"))
-    values = {
+    text = visit.field("moderate") or visit.field("default_output")
+    typed = {
         "max_output": max_output,
         "max_input": max_input,
         "image_tokens": images or None,
-        "default_output": default,
+        "default_output": default_output(visit, text, max_output),
     }
+    buttons = {"max_input": visit.field("offered"), "default_output": visit.field("moderate")}
+    values = {name: x for name, x in typed.items() if visit.is_edited(name) or buttons.get(name)}
     with rejections(visit):
         console.models.set_limits(visit.form.get("model", ""), values)
         return show_when_applied(console, visit)
@@ -205,6 +223,7 @@ def _render(
         is_applied=not waiting and not any(each.is_pending or each.errors for each in checked),
         samples=samples,
         version_of=version_of,
+        edited_prices=_edited_prices(visit),
         after=after,
         following=shown[-1].name if len(remaining) > len(shown) else "",
         is_replica=is_replica(console.settings.directory),

@@ -10,6 +10,7 @@ from tallystick import Meter
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
+from tallystick_console.pages.forms import marking
 from tallystick_console.web.site import PageRequest
 from tallystick_gateway.facts.costs import CHARGEABLE, rate_of, read_rates
 from tallystick_gateway.facts.model import MAX_OUTPUT, ModelFacts
@@ -18,7 +19,7 @@ from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.models import PRICE_NUMBER
 from tallystick_gateway.settings import Route
-from tallystick_gateway.settings.price_bands import price_name, prices_above, split_name
+from tallystick_gateway.settings.price_bands import by_band, price_name, prices_above, split_name
 from tallystick_gateway.settings.routes import AUTO, DefaultOutput
 from tallystick_gateway.upstreams.server_check import read_lists
 
@@ -26,7 +27,8 @@ METERS: Final = tuple(each.label for each in CHARGEABLE)
 _LARGE_HOLD: Final = 1  # in whole units
 _LARGE_OUTPUT: Final = 32_768  # for a route whose prices are on a rate card
 _MIN_THRESHOLD: Final = 1_000  # so that 128 is not taken for 128K
-_THRESHOLD: Final = re.compile(r"([0-9]{1,12}|[1-9][0-9]{0,2}(?:,[0-9]{3}){1,3}) ?([kK]?)")
+_COMMA_DECIMAL: Final = re.compile(r"[0-9]+,([0-9]{1,2}|[0-9]{4,})|0,[0-9]+")  # not 1,500
+_TOKENS: Final = re.compile(r"([0-9]{1,12}|[1-9][0-9]{0,2}(?:,[0-9]{3}){1,3}) ?([kK]?)")
 # As in the settings.
 _MAX_INPUT: Final = 10**9
 _MAX_IMAGE_TOKENS: Final = 10**6
@@ -66,8 +68,9 @@ def read_own_bands(visit: PageRequest, fields: Mapping[str, str], count: int) ->
     bands: dict[int, dict[str, str]] = {}
     for number in range(count):
         typed = {x: fields.get(name, "").strip() for x, name in own_band_fields(number).items()}
-        above = _threshold(visit, typed.pop("above"))
-        prices = {meter: text for meter, text in typed.items() if text}
+        field = own_band_fields(number)["above"]
+        above = _token_count(visit, typed.pop("above"), _MAX_INPUT - 1, field)
+        prices = {meter: plain_decimal(text) for meter, text in typed.items() if text}
         if not (above or prices):
             continue
         if above < _MIN_THRESHOLD or not prices or above in bands:
@@ -75,23 +78,29 @@ def read_own_bands(visit: PageRequest, fields: Mapping[str, str], count: int) ->
                 "Each row for long prompts needs a price, and its own threshold of at least 1,000 "
                 "tokens, such as 128000."
             )
-            raise PageError(message)
+            raise PageError(message, field=field)
         bands[above] = prices
     return {price_name(x, above): band[x] for above, band in sorted(bands.items()) for x in band}
 
 
-def _threshold(visit: PageRequest, text: str) -> int:
+def plain_decimal(text: str) -> str:
+    """Rewrites `3,5` and `.5` as `3.5` and `0.5`, and leaves any other text as it is."""
+    if _COMMA_DECIMAL.fullmatch(text):
+        return text.replace(",", ".")
+    return f"0{text}" if text.startswith(".") else text
+
+
+def _token_count(visit: PageRequest, text: str, most: int, field: str) -> int:
     """Parses `128000`, `128,000` or `128K`, also in full width. An empty field is 0."""
-    found = _THRESHOLD.fullmatch(unicodedata.normalize("NFKC", text) or "0")
+    found = _TOKENS.fullmatch(unicodedata.normalize("NFKC", text) or "0")
     if found is None:
         message = visit.gettext(
-            "Invalid threshold for long prompts: %(value)s. Expected a number of tokens such as "
-            "128000, 128,000 or 128K.",
+            "Invalid number of tokens: %(value)s. Expected one such as 128000, 128,000 or 128K.",
             value=text[:40],
         )
-        raise PageError(message)
-    digits = found[1].replace(",", "") + ("000" if found[2] else "")
-    return visit.number(digits, most=_MAX_INPUT - 1)
+        raise PageError(message, field=field)
+    with marking(field):
+        return visit.number(found[1].replace(",", "") + ("000" if found[2] else ""), most=most)
 
 
 def require_price_changes(
@@ -117,14 +126,27 @@ def require_price_changes(
             raise PageError(message)
 
 
+def cheaper_bands(prices: Mapping[str, str]) -> set[str]:
+    """Returns the names of the prices for long prompts that are below those for shorter ones."""
+    return {
+        price_name(meter.label, above)
+        for above in by_band(prices).keys() - {0}
+        for meter, rate in read_rates(prices, above + 1).items()
+        if rate < read_rates(prices, above).get(meter, 0)
+    }
+
+
 def prompt_limit(visit: PageRequest, text: str) -> int | None:
-    return visit.number(text, most=_MAX_INPUT) or None
+    return _token_count(visit, text, _MAX_INPUT, "max_input") or None
 
 
-def default_output(visit: PageRequest, text: str) -> DefaultOutput | None:
+def default_output(visit: PageRequest, text: str, max_output: int) -> DefaultOutput | None:
     if text.strip('"').casefold() == AUTO:
         return AUTO
-    return visit.number(text, most=MAX_OUTPUT) or None
+    if (default := _token_count(visit, text, MAX_OUTPUT, "default_output")) > max_output:
+        message = visit.gettext("The default output limit cannot be above the output limit.")
+        raise PageError(message, field="default_output")
+    return default or None
 
 
 def output_hold(prices: Mapping[str, str], cap: int) -> Decimal:
@@ -143,9 +165,11 @@ def holds_very_much(route: Route) -> bool:
 
 
 def chat_limits(visit: PageRequest, max_output: str, image_tokens: str) -> tuple[int, int]:
-    if not (output := visit.number(max_output, most=MAX_OUTPUT)):
-        raise PageError(visit.gettext("A chat model needs an output limit above 0."))
-    return output, visit.number(image_tokens, most=_MAX_IMAGE_TOKENS)
+    if not (output := _token_count(visit, max_output, MAX_OUTPUT, "max_output")):
+        raise PageError(
+            visit.gettext("A chat model needs an output limit above 0."), field="max_output"
+        )
+    return output, _token_count(visit, image_tokens, _MAX_IMAGE_TOKENS, "image_tokens")
 
 
 def refresh_lists(console: ConsoleContext, routes: Iterable[Route]) -> None:

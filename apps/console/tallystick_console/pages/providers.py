@@ -52,7 +52,7 @@ def providers(
     )
 
 
-@PAGES.post("/providers/invite", Role.SELLER, form_page=providers)
+@PAGES.post("/providers/invite", Role.SELLER, form_page=providers, shows_secret=True)
 def invite(console: ConsoleContext, visit: PageRequest) -> Response:
     settings, ledger, name = console.settings, console.ledger, visit.field("name")
     if settings.register_key is None:

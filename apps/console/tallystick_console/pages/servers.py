@@ -72,7 +72,7 @@ def change_server(console: ConsoleContext, visit: PageRequest) -> Response:
 def remove_server(console: ConsoleContext, visit: PageRequest) -> Response:
     with rejections(visit):
         servers.remove(console.database, visit.field("server"))
-    return visit.redirect("/servers")
+    return visit.redirect("/servers", done="removed")
 
 
 def _echoes(text: str, key: str) -> bool:

@@ -9,7 +9,7 @@ from tallystick import TallystickError
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import rejections
+from tallystick_console.pages.forms import marking, rejections
 from tallystick_console.web.login_pages import start_session
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
@@ -43,14 +43,16 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
         with rejections(visit):
             found = look_up(console.database, console.settings, code)
             if visit.viewer and visit.viewer.key and visit.viewer.key.account == found.account:
-                return visit.redirect("/keys")  # a reload must not replace the key
+                return visit.redirect("/keys", again="shown")  # a reload must not replace the key
             customer, secret, program_secret = console.run(
                 sign_up(console.customers, code, details, visit.field("nonce"))
             )
     except (CodeNotFound, CodeExpired):
-        raise PageError(_("This code is invalid or expired. Check it for errors."), 401) from None
+        raise PageError(
+            _("This code is invalid or expired. Check it for errors."), 401, field="code"
+        ) from None
     except CodeUsed:
-        raise PageError(_("This code has already been used."), 401) from None
+        raise PageError(_("This code has already been used."), 401, field="code") from None
     credit = None
     if found.kind == CODES and console.top_ups:
         with suppress(TallystickError):  # it is recorded, and the key must be shown
@@ -84,11 +86,12 @@ def invitations(console: ConsoleContext, visit: PageRequest, link: str = "") -> 
     )
 
 
-@PAGES.post("/invitations", Role.SELLER, form_page=invitations)
+@PAGES.post("/invitations", Role.SELLER, form_page=invitations, shows_secret=True)
 def invite(console: ConsoleContext, visit: PageRequest) -> Response:
     with rejections(visit):
         note = clean(visit.field("note"), "note", MAX_NOTE_CHARACTERS)
-        days = visit.number(visit.field("days"), SIGN_UP_DAYS)
+        with marking("days"):
+            days = visit.number(visit.field("days"), SIGN_UP_DAYS)
         _, secret = sign_ups.invite(console.database, note, days)
     return invitations(console, visit, invitation_url(visit.base_url, secret))
 
@@ -97,12 +100,17 @@ def invite(console: ConsoleContext, visit: PageRequest) -> Response:
 def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
     with rejections(visit):
         sign_ups.revoke(console.database, visit.field("invitation"))
-    return visit.redirect("/invitations")
+    return visit.redirect("/invitations", done="saved")
 
 
 @PAGES.post("/invitations/allow", Role.SELLER, form_page=invitations)
 def allow(console: ConsoleContext, visit: PageRequest) -> Response:
-    kinds = [each for each in (INVITATIONS, CODES) if visit.field(each)]
+    allowed = open_kinds(console.database, console.settings)
+    kinds = [
+        each
+        for each in (INVITATIONS, CODES)
+        if (visit.field(each) if visit.is_edited(each) else each in allowed)
+    ]
     with rejections(visit):
         if kinds:
             console.customers.registrar()

@@ -40,6 +40,7 @@ from tallystick_gateway.customers.teams import MemberState
 from tallystick_gateway.limits import MAX_TEAM_MEMBERS
 from tallystick_gateway.problems.errors import Rejected
 from tallystick_gateway.store.logins import Role
+from tallystick_gateway.store.status import read_offers
 
 PAGES: Final = Pages[ConsoleContext]()
 _ROLES: Final = (Role.CUSTOMER, Role.SELLER)
@@ -107,16 +108,17 @@ def team_csv(console: ConsoleContext, visit: PageRequest) -> Response:
     return Response(f"\N{BYTE ORDER MARK}{_csv(rows)}", headers=headers, media_type="text/csv")
 
 
-@PAGES.post("/team/members", *_ROLES, form_page=team_page)
+@PAGES.post("/team/members", *_ROLES, form_page=team_page, shows_secret=True)
 def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, fields = _team(console, visit), {name: visit.field(name) for name in visit.form}
     with rejections(visit):
         member = read_member(fields, console.customers.amounts, team.zone)
+        _require_usable(console, member.restrictions)
         ((_, secret),) = console.run(console.customers.add(team, [member], by=visit.who.actor))
     return team_page(console, visit, secret)
 
 
-@PAGES.post("/team/import", *_ROLES, form_page=team_page, has_file=True)
+@PAGES.post("/team/import", *_ROLES, form_page=team_page, has_file=True, shows_secret=True)
 def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
     """The field `file` has a file's bytes in Base64, and `table` pasted text."""
     team = _team(console, visit)
@@ -159,14 +161,14 @@ def member_page(
     console: ConsoleContext, visit: PageRequest, secret: str = "", added: Sequence[Member] = ()
 ) -> Response:
     team, key = _member(console, visit)
-    state = _member_state(console, visit, team, key)
+    state = visit.attempt(lambda: _member_state(console, visit, team, key))
     return visit.render(
         "member",
         team=team,
         key=key,
         of_team=_query(visit, team),
-        budget=state.budget,
-        is_stopped=state.is_stopped,
+        budget=state and state.budget,
+        is_stopped=state and state.is_stopped,
         expires=_expiry_day(team, key),
         secret=secret,
         added=added,
@@ -185,7 +187,7 @@ def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
-@PAGES.post("/team/member/rotate", *_ROLES, form_page=member_page)
+@PAGES.post("/team/member/rotate", *_ROLES, form_page=member_page, shows_secret=True)
 def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
     _, key = _member(console, visit)
     added = added_with(console, visit, key)
@@ -232,14 +234,26 @@ def set_acts_for(console: ConsoleContext, visit: PageRequest) -> Response:
     source = visit.field("source")
     if source == "header":
         source = HEADER_PREFIX + visit.field("header")
-    with rejections(visit):
-        console.run(console.customers.set_acts_for(key, source, {}, visit.who.actor))
+    if visit.is_edited("source") or visit.is_edited("header"):
+        with rejections(visit):
+            console.run(console.customers.set_acts_for(key, source, {}, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
+def _require_usable(console: ConsoleContext, terms: Restrictions) -> None:
+    """Refuses the terms of a new member with which it could make no call."""
+    if 0 < terms.expires_at <= console.database.now_s():
+        raise Rejected("This day has already begun. Choose a later one.", "expires")
+    sold = {*console.settings.routes, *(each.model for each in read_offers(console.database))}
+    for model in terms.models:
+        if model not in sold:
+            raise Rejected("The model %(model)s is not on sale.", "models", model=model)
+
+
 def budget_fields(console: ConsoleContext, visit: PageRequest) -> Budget:
-    """Returns the budget in a form. An empty field lifts that limit."""
-    return read_budget(console.customers.amounts, {x: visit.field(x) for x in WINDOWS})
+    """Returns the limits that were edited in a form. An emptied field lifts that limit."""
+    edited = {name: visit.field(name) for name in WINDOWS if visit.is_edited(name)}
+    return read_budget(console.customers.amounts, edited)
 
 
 def _changed_budget(
@@ -297,9 +311,10 @@ def _changed_restrictions(visit: PageRequest, team: Customer, key: ApiKey) -> Re
     """
     given = read_restrictions({x: visit.field(x) for x in ("models", "expires")}, team.zone)
     changed: dict[str, object] = {}
-    if given.models != key.models:
+    if visit.is_edited("models") and given.models != key.models:
         changed["models"] = given.models
-    if visit.field("expires") != _expiry_day(team, key):  # the form has no time of day
+    # The form has no time of day.
+    if visit.is_edited("expires") and visit.field("expires") != _expiry_day(team, key):
         changed["expires_at"] = given.expires_at
     return Restrictions.model_validate(changed)
 

@@ -10,7 +10,7 @@ from tallystick.texts.timestamps import start_of
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import amount_field
+from tallystick_console.pages.forms import amount_field, marking
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.problems.errors import (
@@ -54,11 +54,13 @@ def redeem(console: ConsoleContext, visit: PageRequest) -> Response:
     try:
         credit = console.run(top_ups.redeem(visit.field("code"), visit.payer.account))
     except CodeNotFound:
-        raise PageError(_("This code does not exist. Check it for typing errors.")) from None
+        raise PageError(
+            _("This code does not exist. Check it for typing errors."), field="code"
+        ) from None
     except CodeUsed:
-        raise PageError(_("This code has already been redeemed."), 409) from None
+        raise PageError(_("This code has already been redeemed."), 409, field="code") from None
     except CodeExpired:
-        raise PageError(_("This code has expired, or was revoked."), 409) from None
+        raise PageError(_("This code has expired, or was revoked."), 409, field="code") from None
     except CreditFailed:
         raise PageError(_("Your account cannot receive money. Contact the seller."), 409) from None
     except CreditPending:
@@ -95,12 +97,14 @@ def codes(
     )
 
 
-@PAGES.post("/codes", Role.SELLER, form_page=codes)
+@PAGES.post("/codes", Role.SELLER, form_page=codes, shows_secret=True)
 def create_codes(console: ConsoleContext, visit: PageRequest) -> Response:
     top_ups, amount, _ = _top_ups(console, visit), amount_field(console, visit), visit.gettext
-    count, expires_at = visit.number(visit.field("count"), 1, limits.MAX_CODES_PER_BATCH), 0
+    with marking("count"):
+        count, expires_at = visit.number(visit.field("count"), 1, limits.MAX_CODES_PER_BATCH), 0
     if last_day := visit.field("last_day"):
-        end = visit.day(last_day, visit.today) + timedelta(days=1)
+        with marking("last_day"):
+            end = visit.day(last_day, visit.today) + timedelta(days=1)
         expires_at = start_of(end, visit.site.zone) // 10**9
     note, batch_id = visit.field("note"), visit.field("nonce")[:16]
     try:

@@ -4,12 +4,14 @@
 // A login link has its secret in the fragment, which browsers do not send.
 function takeFragment() {
   const input = document.querySelector("[data-fragment]");
-  if (input && location.hash.length > 16) {
-    input.value = location.hash.slice(1);
+  const secret = location.hash.length > 16 ? location.hash.slice(1) : history.state?.secret;
+  if (input && secret) {
+    input.value = secret;
     input.closest("label").hidden = true;
-    input.form.querySelector("button").focus();
-    for (const link of document.querySelectorAll("a[hreflang]")) link.hash = location.hash;
-    history.replaceState(null, "", location.pathname);
+    const next = input.form.querySelector("label:not([hidden]) input");
+    (next ?? input.form.querySelector("button")).focus();
+    for (const link of document.querySelectorAll("a[hreflang]")) link.hash = secret;
+    history.replaceState({ secret }, "", location.pathname);  // so that it survives a reload
   }
 }
 takeFragment();

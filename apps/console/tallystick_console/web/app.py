@@ -21,17 +21,25 @@ from urllib.parse import parse_qsl, urlsplit
 import uvicorn
 from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
-from starlette.responses import PlainTextResponse, Response
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import Message, Receive, Scope, Send
 
-from tallystick import OutcomeUnknown, RecordRefused, TallystickError, UnknownKey
+from tallystick import (
+    AccountClosed,
+    FundsRefused,
+    OutcomeUnknown,
+    RecordRefused,
+    TallystickError,
+    UnknownKey,
+)
 from tallystick.errors import AccessDenied
 from tallystick.statements.internal import OldChargesUnreadable
 from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
+from tallystick_console.web.repeated_forms import run_once
 from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, PageRequest, Site, Viewer
 from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.problems.errors import DatabaseUnavailable, log_bug
@@ -138,7 +146,7 @@ class ConsoleApp:
             raise _rate_limit_error(visit)
         self._requests.add(caller)
         if page.roles and viewer is None:
-            return visit.redirect("/login")
+            return login_pages.ask_to_log_in(visit)
         if page.roles and visit.who.role not in page.roles:
             raise visit.not_found()
         respond = partial(self._respond_with_slot, caller, page, visit)
@@ -172,8 +180,8 @@ class ConsoleApp:
     async def _run_idempotently(
         self, visit: PageRequest, respond: Callable[[], Awaitable[Response]]
     ) -> Response:
-        """Answers a repeated form with the first response. The ledger's idempotency keys and the
-        database's unique columns cover a repetition that reaches another replica.
+        """Answers a double click with the first response, which the browser has dropped. Any later
+        repetition is left to `run_once`.
         """
         now, whose = time.monotonic(), visit.viewer.budget if visit.viewer else None
         recent = [each for each in self._replays.items() if each[1][0] > now]
@@ -195,12 +203,12 @@ class ConsoleApp:
     def _respond(self, page: Page[Any], visit: PageRequest) -> Response:
         try:
             with acting_as(_actor(visit.viewer)):
-                return page.handler(self._context, visit)
+                return run_once(page, visit, partial(page.handler, self._context, visit))
         except TallystickError as error:
             if page.form_page is None:
                 raise
             problem = _to_page_error(visit, error)
-        visit.error = problem.message
+        visit.error, visit.error_field = problem.message, problem.field
         response = page.form_page(self._context, visit)
         response.status_code = problem.status
         return response
@@ -258,6 +266,10 @@ def _rate_limit_error(visit: PageRequest) -> PageError:
 
 
 def _not_found_page(_: object, visit: PageRequest) -> Response:
+    """The address of a form's result leads back to the form."""
+    is_form = any(page.matches("POST", visit.path) for page in visit.site.pages)
+    if is_form and (url := visit.url_above()):
+        return RedirectResponse(url, 303)
     raise visit.not_found()
 
 
@@ -298,11 +310,14 @@ def _translate_error(visit: PageRequest, error: Exception) -> PageError:
         ),
         (DatabaseUnavailable, 503, _("The database is unreachable. Try again shortly.")),
         ((AccessDenied, UnknownKey), 403, _("The ledger key that this needs has been revoked.")),
+        (AccountClosed, 409, _("The ledger refused this, because an account is closed.")),
+        (FundsRefused, 409, _("The ledger refused this, because the funds are not available.")),
     ):
         if isinstance(error, kinds):
             return PageError(message, status)
     if isinstance(error, RecordRefused):
-        return PageError(_("The ledger refused this: %(code)s.", code=error.code), 409)
+        _LOG.warning("409 for the console's page %a: %s", visit.path[:100], error.code)
+        return PageError(_("The ledger refused this. The gateway's log has the reason."), 409)
     if isinstance(error, TallystickError):
         _LOG.error("500 for the console's page %a: %s", visit.path[:100], error.code)
     log_bug(error)

@@ -1,5 +1,6 @@
 """Logging in with an API key or a one-time link, and logging out."""
 
+import re
 from typing import Final
 
 from starlette.responses import Response
@@ -8,9 +9,11 @@ from tallystick_console.errors import PageError
 from tallystick_console.web import signed_links
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.api_keys import PREFIX, hash_of
-from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Role
+from tallystick_gateway.store.logins import CONSOLE_PATH, LINK_LIFE_S, Login, Role
 
 PAGES: Final = Pages[object]()
+_LINKED: Final = re.compile("/(calls|customers)/[0-9a-f]{1,32}")
+_WANTED: Final = "-wanted"  # the suffix of the cookie that remembers such a link
 
 
 @PAGES.get("/")
@@ -56,7 +59,19 @@ def enter(visit: PageRequest, login: Login | None) -> Response:
     if viewer is None:
         message = visit.gettext("This API key or link is invalid, used or expired.")
         raise PageError(message, 401)
-    return start_session(visit, visit.redirect(visit.site.menu(viewer)[0].path), viewer.login)
+    wanted = _LINKED.fullmatch(visit.request.cookies.get(visit.cookie_name + _WANTED, ""))
+    response = visit.redirect(wanted[0] if wanted else visit.site.menu(viewer)[0].path)
+    if wanted:
+        set_cookie(visit, response, "", _WANTED)
+    return start_session(visit, response, viewer.login)
+
+
+def ask_to_log_in(visit: PageRequest) -> Response:
+    """Redirects to the login, after which a link to a call or a customer is followed."""
+    response = visit.redirect("/login")
+    if _LINKED.fullmatch(visit.path):
+        set_cookie(visit, response, visit.path, _WANTED, LINK_LIFE_S)
+    return response
 
 
 def start_session(visit: PageRequest, response: Response, login: Login) -> Response:

@@ -17,6 +17,7 @@ from urllib.parse import urlencode, urlsplit
 
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
+from starlette.routing import compile_path
 
 from tallystick import AccountId, ConnectionFailed, NoLeader, Overloaded
 from tallystick.environment import MACHINE
@@ -77,9 +78,13 @@ class Page(Generic[_C]):
     menu: str = ""
     form_page: Callable[[_C, "PageRequest"], Response] | None = None
     has_file: bool = False  # so its form may be larger
+    shows_secret: bool = False  # so it cannot redirect after its change
     is_for_leads: bool = False  # only they have it in their menu
     menu_role: Role | None = None  # likewise
     group: str = ""  # its part of the seller's menu
+
+    def matches(self, method: str, path: str) -> bool:
+        return method == self.method and bool(compile_path(self.path)[0].match(path))
 
     @property
     def is_login(self) -> bool:
@@ -106,8 +111,11 @@ class Pages(list[Page[_C]]):
         *roles: Role,
         form_page: Callable[[_C, "PageRequest"], Response] | None = None,
         has_file: bool = False,
+        shows_secret: bool = False,
     ) -> Callable[[_T], _T]:
-        return self._page_decorator("POST", path, roles, form_page=form_page, has_file=has_file)
+        return self._page_decorator(
+            "POST", path, roles, form_page=form_page, has_file=has_file, shows_secret=shows_secret
+        )
 
     def _page_decorator(
         self,
@@ -206,7 +214,7 @@ class Period:
 
 @dataclass
 class PageRequest:
-    """One request for a page. `error` is shown at the top of it."""
+    """One request for a page. `error` is shown at the top of it, and `error_field` is marked."""
 
     site: Site
     request: Request
@@ -214,6 +222,7 @@ class PageRequest:
     viewer: Viewer | None = None
     error: str = ""
     menu_group: str = ""
+    error_field: str = ""
 
     @cached_property
     def language(self) -> str:
@@ -283,6 +292,13 @@ class PageRequest:
     def field(self, name: str) -> str:
         return self.form.get(name, "").strip()
 
+    def is_edited(self, name: str) -> bool:
+        """Whether a field differs from what the form was filled in with: see the macro `was`.
+
+        Saving only such fields keeps a form from undoing what others have changed meanwhile.
+        """
+        return self.form.get(f"was.{name}", "").strip() != f"={self.field(name)}"
+
     def number(self, value: str, default: int = 0, most: int = 2**63 - 1) -> int:
         """Parses a whole number from a query or a form."""
         if value and not (len(value) < 40 and value.isascii() and value.isdigit()):
@@ -324,9 +340,17 @@ class PageRequest:
         """Returns the address of a page. Without a path, changes the current page's query."""
         if not path:
             path = self.path
-            query = {**self.request.query_params, "done": "", "lang": "", **query}
+            query = {**self.request.query_params, "again": "", "done": "", "lang": "", **query}
         encoded = urlencode({name: value for name, value in query.items() if value})
         return f"{self.site.prefix}{CONSOLE_PATH}{path}{'?' if encoded else ''}{encoded}"
+
+    def url_above(self) -> str | None:
+        """Returns the address of the page that has the form of this path, if there is one."""
+        path = self.path
+        while path and not any(page.matches("GET", path) for page in self.site.pages):
+            path = path.rpartition("/")[0]
+        query = self.request.url.query
+        return self.url(path) + (query and f"?{query}") if path else None
 
     def redirect(self, path: str, **query: object) -> Response:
         return RedirectResponse(self.url(path, **query), 303)
@@ -339,5 +363,6 @@ class PageRequest:
 
         page = text.templates(self.language).get_template(f"{template}.html")
         shared = {"visit": self, "site": site, "viewer": self.viewer, "url": self.url, "when": when}
-        shared |= {"languages": text.LANGUAGES, "nonce": MACHINE.random_bytes(16).hex()}
+        nonce = f"{MACHINE.random_bytes(16).hex()}-{site.now_ns() // 10**9}"
+        shared |= {"languages": text.LANGUAGES, "nonce": nonce}
         return HTMLResponse(page.render({**site.values, **shared, **values}))

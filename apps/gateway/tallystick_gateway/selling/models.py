@@ -131,6 +131,7 @@ class OwnModels:
             if model not in edit.settings.routes:
                 raise Conflict("The gateway's settings no longer have this model.")
             has_server = model in dict(edit.settings.upstreams)
+            servers.keep(edit, model)
             if has_server and model in self._sold_by_providers(edit.settings):
                 edit.remove_own_servers(model)
             else:
@@ -155,6 +156,7 @@ class OwnModels:
             if text != FREE and self.minor_units(text) < lowest:
                 raise Rejected(
                     "%(meter)s: expected a price above 0 such as 0.15, or the word free.",
+                    meter,
                     meter=meter,
                 )
         try:

@@ -16,6 +16,7 @@ from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import API_KEYS, LOGINS
+from tallystick_gateway.store.sent_forms import SentForms
 
 CONSOLE_PATH: Final = "/console"
 LINK_LIFE_S: Final = 15 * 60
@@ -49,6 +50,7 @@ class Login:
 
 class Logins:
     def __init__(self, database: Database) -> None:
+        self.forms = SentForms(database)
         self._database = database
 
     def create_link(self, origin: str, login: Login, life_s: int = LINK_LIFE_S) -> str:

@@ -86,8 +86,8 @@ class Debits:
             DebitPending: Repeat the request later. If it was recorded, `retry` completes it too.
             ConnectionFailed: Nothing was recorded.
         """
-        if not re.fullmatch(r"[!-~]{1,128}", debit_id):
-            raise Rejected("An ID has 1 to 128 ASCII characters, without spaces.", "id")
+        if not re.fullmatch(r"[!-~]([ -~]{0,126}[!-~])?", debit_id):
+            raise Rejected("An ID has 1 to 128 ASCII characters.", "id")
         load = partial(debits.get, self._database, account, debit_id)
         try:
             await self.complete_all(account, owner)
