@@ -12,6 +12,7 @@ from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages import ALL_PAGES
+from tallystick_console.pages.account import explain_closing
 from tallystick_console.web import signed_links
 from tallystick_console.web.app import ConsoleApp
 from tallystick_console.web.site import Site
@@ -62,6 +63,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
             "sign_up_kinds": partial(open_kinds, keys.database, settings),
         },
         redeem_signed=partial(signed_links.redeem_link, ledger, keys.database),
+        explain_end=partial(explain_closing, console),
     )
     follower = console.follower
     for job in (follower.run, follower.run_backlog, console.balances.run, console.own_accounts.run):

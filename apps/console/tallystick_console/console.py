@@ -8,6 +8,7 @@ from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tallystick import (
+    AccessDenied,
     AccountId,
     AsyncClient,
     CardId,
@@ -121,6 +122,16 @@ class ConsoleContext:
         """Returns the providers whose sales a viewer may see, or may have paid."""
         providers = self.providers().items()
         return {account: x for account, x in providers if viewer.account in {None, account}}
+
+    def has_left(self, provider: ProviderInfo) -> bool:
+        """Whether a provider has revoked the key with which the hub reads and refunds its calls."""
+        if provider.member is None:
+            return False
+        try:
+            self.ledger.accounts.get(provider.payee.account, signer=provider.payee.signer)
+        except AccessDenied:
+            return True
+        return False
 
     def identify(self, login: Login) -> Viewer | None:
         """Returns who a session belongs to; None once its key or its provider is gone."""

@@ -48,6 +48,7 @@ MAX_OPERATOR_ACTS: Final = 200
 ROWS_PER_PAGE: Final = 50
 TOP_ROWS: Final = 20
 OVERVIEW_ROWS: Final = 5
+RECENT_ANSWERS: Final = 200  # to disputes, among which a reopened one is recognized
 LATEST_CALLS: Final = 8  # on a customer's page
 SUGGESTED_CUSTOMERS: Final = 200  # in the filter of calls; other names can be typed
 BOOKS_ROWS: Final = 200  # on a page, and in one query of the projection

@@ -183,4 +183,4 @@ def _format_value(value: object) -> str:
         return ",".join(ids) + (f" and {more:,} more" if more else "")
     if isinstance(value, str | int):
         return str(value)
-    return ",".join(map(str, value)) if isinstance(value, Iterable) else str(value)
+    return ",".join(map(_format_value, value)) if isinstance(value, Iterable) else str(value)

@@ -5,6 +5,7 @@ rendered only on request.
 import asyncio
 from dataclasses import replace
 from datetime import UTC
+from functools import partial
 from types import SimpleNamespace
 
 import httpx
@@ -18,9 +19,11 @@ from tallystick import Client
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages import ALL_PAGES
+from tallystick_console.pages.account import explain_closing
 from tallystick_console.web.app import ConsoleApp
 from tallystick_console.web.site import PageRequest, Site
 from tallystick_gateway.api_keys import PREFIX
+from tallystick_gateway.customers.sign_up import open_kinds
 from tallystick_gateway.store.logins import Login, Logins, Role
 
 SELLER = Login(Role.SELLER)
@@ -56,7 +59,16 @@ class Web:
         for name in ("REPLAY_S", "STALE_AFTER_S", "EXPORT_WAIT_S"):
             monkeypatch.setattr(limits, name, 3_600)
         self.console, self.logins = console, Logins(console.database)
-        self.site = Site("", UTC, None, self.logins, console.identify, ALL_PAGES, is_forwarded=True)
+        self.site = Site(
+            "",
+            UTC,
+            None,
+            self.logins,
+            console.identify,
+            ALL_PAGES,
+            is_forwarded=True,
+            explain_end=partial(explain_closing, console),
+        )
         self.restart()
 
     def restart(self, **changes):
@@ -64,7 +76,10 @@ class Web:
         self.app = ConsoleApp(self.site, self.console)
 
     def render_pages(self):
-        self.restart(values={"unit": self.console.settings.unit, "exponent": self.console.exponent})
+        console = self.console
+        kinds = partial(open_kinds, console.database, console.settings)
+        values = {"unit": console.settings.unit, "exponent": console.exponent}
+        self.restart(values=values | {"oidc": None, "sign_up_kinds": kinds})
 
     async def visit(self, who=None, address="") -> Browser:
         """`who` is a login, an API key, or the name of a sample key."""

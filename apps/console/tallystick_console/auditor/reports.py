@@ -29,6 +29,7 @@ from tallystick_cli.support.session import Session, UnitFormat
 from tallystick_console import limits
 from tallystick_console.auditor.supply import Supply, find_borrowers, read_supplies
 from tallystick_console.auditor.totals import Totals
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, AccountId
 from tallystick_ledger.state_rows import AccountRow
 
@@ -202,6 +203,11 @@ def read_operator_actions(opened: Session) -> list[dict[str, Any]]:
         data | {"what": phrase, "key": keys.get(data["signer"], data["signer"])}
         for data, phrase in islice(found, limits.MAX_OPERATOR_ACTS)
     ]
+
+
+def read_restores(opened: Session) -> list[Restoration]:
+    """Returns the operators' verified decisions to restore the ledger, oldest first."""
+    return [Restoration.parse(each.text) for each in opened.client.proofs.restorations()]
 
 
 def _key_names(opened: Session) -> dict[str, str]:

@@ -21,7 +21,12 @@ from tallystick.texts.timestamps import parse_zone
 from tallystick_cli.support.options import session
 from tallystick_cli.support.session import Session, UnitFormat
 from tallystick_console import limits
-from tallystick_console.auditor.reports import AuditSync, read_audit_log, read_operator_actions
+from tallystick_console.auditor.reports import (
+    AuditSync,
+    read_audit_log,
+    read_operator_actions,
+    read_restores,
+)
 from tallystick_console.reports.refreshed import BackgroundCache, CachedResult
 from tallystick_console.web.app import ConsoleApp
 from tallystick_console.web.site import PageRequest, Pages, Site, Viewer
@@ -44,6 +49,7 @@ class AuditData:
         self.figures = BackgroundCache(follower.update, every_s)
         self.reads = BackgroundCache(partial(read_audit_log, opened), every_s)
         self.acts = BackgroundCache(partial(read_operator_actions, opened), every_s)
+        self.restores = BackgroundCache(partial(read_restores, opened), every_s)
         self.nodes = BackgroundCache(partial(read_nodes, opened.client), every_s)
 
     def follow(self) -> None:
@@ -115,7 +121,9 @@ def _render(
 ) -> Response:
     done = auditor.follower.totals.next_sequence - 1
     values |= {"done": done, "short": partial(_LONG_ID.sub, r"\1…")}
-    return reading.reload(visit.render(template, reading=reading, **values))
+    restores = auditor.restores.get()
+    page = visit.render(template, reading=reading, restores=restores.value or (), **values)
+    return restores.reload(reading.reload(page))
 
 
 def _page_of(visit: PageRequest, rows: Sequence[object]) -> dict[str, object]:

@@ -20,12 +20,14 @@ from tallystick_console.pages.summaries import (
     visible_charges,
 )
 from tallystick_console.web.site import PageRequest, Pages, Viewer
-from tallystick_console.web.text import translatable
+from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.billing.grants import Grant, read_grants, usable_grants
 from tallystick_gateway.billing.payer import Payer, read_claims, read_limits
-from tallystick_gateway.store.logins import Role
+from tallystick_gateway.store import debits, failed_requests
+from tallystick_gateway.store.logins import Login, Role
 
 PAGES: Final = Pages[ConsoleContext]()
+_RECENT_NS: Final = 86_400 * 10**9
 
 
 @dataclass(slots=True)
@@ -39,6 +41,9 @@ class AccountFunds:
     claims: list[ClaimRow] = field(default_factory=list)
     mandates: list[tuple[str, MandateRow]] = field(default_factory=list)
     model_name: Callable[[bytes], str] = bytes.hex
+
+    def is_at_limit(self, now_ns: int) -> bool:
+        return any(each.used_at(now_ns) >= each.amount for each in self.limits)
 
 
 @PAGES.get("/account", Role.CUSTOMER, menu=translatable("Overview"))
@@ -56,12 +61,39 @@ def overview(console: ConsoleContext, visit: PageRequest) -> Response:
         "account",
         period=period,
         funds=funds,
+        refused_ns=_last_refusal_ns(console, viewer),
         now_ns=console.database.now_ns(),
         providers=console.providers(),
         summary=summary,
         chart=summary and build_chart(summary, period),
         agreement=agreement,
     )
+
+
+def explain_closing(console: ConsoleContext, visit: PageRequest, login: Login) -> str:
+    """Returns a closed customer's notice, for a key that was valid until then, or else ""."""
+    customer = login.role is Role.CUSTOMER and console.lookup.closed_customer(login.subject)
+    if not customer:
+        return ""
+    _, returned = visit.gettext, debits.returned_at_closing(console.database, customer.account)
+    notice = _("The seller has closed your account, and can give you your last statement.")
+    if returned:
+        amount = f"{decimal(returned, console.exponent)} {console.settings.unit}"
+        refund = _(
+            "Your unused credit of %(amount)s was returned for payout to you.", amount=amount
+        )
+        return f"{notice} {refund}"
+    return notice
+
+
+def _last_refusal_ns(console: ConsoleContext, viewer: Viewer) -> int:
+    """Returns when a limit has refused the viewer's last failed request, if that is recent."""
+    tags = [tag.hex() for tag in console.own_keys(viewer)]
+    own = {"account": [viewer.key.account] if viewer.key else [], "tag": tags}
+    for each in failed_requests.find(console.database, 1, None, **own):
+        if each.code == "limit_reached" and console.database.now_ns() < each.time_ns + _RECENT_NS:
+            return each.time_ns
+    return 0
 
 
 def _read_funds(console: ConsoleContext, viewer: Viewer, payer: Payer) -> AccountFunds:

@@ -35,7 +35,9 @@ from tallystick_console.pages.summaries import visible_charges
 from tallystick_console.reports.call_details import CallDetails, CallReader
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.billing.disputes import read_disputes
 from tallystick_gateway.billing.pricing import listed_price
+from tallystick_gateway.customers.lookup import CLOSED
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Role
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
@@ -52,9 +54,10 @@ def call(console: ConsoleContext, visit: PageRequest) -> Response:
     charge, now_ns = _charge(console, visit), console.database.now_ns()
     if charge.kind is EntryKind.CORRECTION and charge.cited:
         return visit.redirect(f"/calls/{charge.cited}")
-    details = None
+    details, reasons = None, None
     with suppress(AccessDenied):  # the provider has left
-        details = visit.attempt(lambda: _reader(console, visit, charge).details())
+        if reader := visit.attempt(lambda: _reader(console, visit, charge)):
+            details, reasons = visit.attempt(reader.details), visit.attempt(reader.refund_reasons)
     name, prices = console.names(charge.total.used), (details or CallDetails()).prices or {}
     meters = [
         (
@@ -78,6 +81,8 @@ def call(console: ConsoleContext, visit: PageRequest) -> Response:
             min(rest, dispute.disputed) if dispute and is_open else rest, console.exponent
         ),
         is_open=is_open,
+        refund_reasons=reasons or {},
+        obstacle=visit.attempt(lambda: _why_no_refund(console, visit, charge)),
         is_too_old=now_ns >= charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS,
         agreement=console.follower.agreement([AccountId(charge.provider)]),
     )
@@ -113,6 +118,7 @@ def dispute(console: ConsoleContext, visit: PageRequest) -> Response:
     if signer is None:
         raise PageError(visit.gettext("The gateway holds no key of yours. Use the command."), 403)
     amount, reason = amount_field(console, visit, _refundable_amount(charge)), _reason(visit)
+    _require_refundable(console, visit, charge)
     _reader(console, visit, charge)
     left_ns = (
         charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - console.database.now_ns()
@@ -149,9 +155,13 @@ def refund(console: ConsoleContext, visit: PageRequest) -> Response:
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
     if shown != _refundable_amount(charge):
         return visit.redirect(f"/calls/{charge.sequence}", done="repeated")
+    _require_refundable(console, visit, charge)
+    reader = _reader(console, visit, charge)
+    if (row := reader.dispute()) and row.is_open_at(console.database.now_ns()):
+        message = visit.gettext("Nothing was paid, because a dispute has arrived. Answer it below.")
+        raise PageError(message, 409)
     _record(console, "call.refund_requested", charge, amount)  # in case its outcome is never known
     with _refusals(visit):
-        reader = _reader(console, visit, charge)
         try:
             console.ledger.payments.refund(
                 charge.sequence,
@@ -171,7 +181,9 @@ def refund(console: ConsoleContext, visit: PageRequest) -> Response:
 
 @PAGES.post("/calls/{sequence}/answer", *_PAYEES, form_page=call)
 def answer(console: ConsoleContext, visit: PageRequest) -> Response:
-    reader = _reader(console, visit, _charge_of_form(console, visit))
+    charge = _charge_of_form(console, visit)
+    _require_refundable(console, visit, charge)
+    reader = _reader(console, visit, charge)
     sequence, row = reader.charge.sequence, reader.dispute()
     if not row or str(row.opened_at_ns) != visit.field("opened") or row.answered_at_ns:
         raise PageError(visit.gettext("This dispute has been answered, or has lapsed."), 409)
@@ -190,10 +202,11 @@ def answer(console: ConsoleContext, visit: PageRequest) -> Response:
 def disputes(console: ConsoleContext, visit: PageRequest) -> Response:
     providers, now_ns = console.visible_providers(visit.who), console.database.now_ns()
     rows: list[DisputeRow] = []
-    for account, provider in providers.items():
-        with suppress(AccessDenied):  # it has left
-            found = console.ledger.disputes(signer=provider.payee.signer)
-            rows += [each for each in found if each.payee_account == account]
+    departed = []
+    for provider in providers.values():
+        found = console.run(read_disputes(console.async_ledger, provider.payee))
+        rows += found or ()
+        departed += [provider.name] if found is None else []
     waiting = sorted((x for x in rows if x.is_open_at(now_ns)), key=lambda x: x.deadline_ns)
     ended = sorted((x for x in rows if not x.is_open_at(now_ns)), key=lambda x: -x.opened_at_ns)
     start = visit.number(visit.query("start"))
@@ -204,10 +217,18 @@ def disputes(console: ConsoleContext, visit: PageRequest) -> Response:
         waiting=page,
         following=end if end < len(waiting) else 0,
         ended=ended,
+        departed=departed,
+        rejected=_recently_rejected(console) if page else (),
         now_ns=now_ns,
         providers=providers,
         names=console.customer_names(visit.who, {x.payer_account for x in (*page, *ended)}),
     )
+
+
+def _recently_rejected(console: ConsoleContext) -> set[str]:
+    """Returns the numbers of calls, because the ledger keeps only each call's last dispute."""
+    answers = audit_log.latest(console.database, "dispute.answered", limits.RECENT_ANSWERS)
+    return {each.subject for each in answers if each.details.get("minor_units") == "0"}
 
 
 def _charge(console: ConsoleContext, visit: PageRequest) -> Charge:
@@ -230,9 +251,12 @@ def _charge_of_form(console: ConsoleContext, visit: PageRequest) -> Charge:
 
 def _reader(console: ConsoleContext, visit: PageRequest, charge: Charge) -> CallReader:
     """Checks that the ledger has the charge. Reads with the customer's own key if the viewer has
-    one, and else with the provider's.
+    one, and else with the provider's. For the seller, a customer's key replaces a revoked one.
     """
-    payer, payee = visit.who.payer, console.providers()[AccountId(charge.provider)].payee
+    payer, provider = visit.who.payer, console.providers()[AccountId(charge.provider)]
+    if visit.who.role is Role.SELLER and console.has_left(provider):
+        payer = next((x for x in console.lookup.readers([charge.customer]) if x.signer), None)
+    payee = provider.payee
     side = (
         (payer.account, payer.signer) if payer and payer.signer else (payee.account, payee.signer)
     )
@@ -240,6 +264,27 @@ def _reader(console: ConsoleContext, visit: PageRequest, charge: Charge) -> Call
     if reader.entry is None:  # a restore has lost it, and its number may now be somebody else's
         raise visit.not_found()
     return reader
+
+
+def _why_no_refund(console: ConsoleContext, visit: PageRequest, charge: Charge) -> str:
+    """Returns why a call can be neither refunded nor disputed here, or "" if it can."""
+    if console.has_left(console.providers()[AccountId(charge.provider)]):
+        return visit.gettext(
+            "This call's provider has left, so only the provider itself can refund the call or "
+            "answer a dispute, with its own key."
+        )
+    customer = console.lookup.customer(charge.customer.hex())
+    if customer and customer.is_managed and customer.state == CLOSED:
+        return visit.gettext(
+            "This customer's account is closed, so it can get no refund. Repay the customer "
+            "outside the ledger."
+        )
+    return ""
+
+
+def _require_refundable(console: ConsoleContext, visit: PageRequest, charge: Charge) -> None:
+    if reason := _why_no_refund(console, visit, charge):
+        raise PageError(reason, 409)
 
 
 def _record(console: ConsoleContext, action: str, charge: Charge, amount: int) -> None:

@@ -29,6 +29,7 @@ from tallystick_console.pages.summaries import (
 from tallystick_console.reports.projection_sync import BalanceCheck
 from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -36,7 +37,7 @@ ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)
 # An export outlives its request's turn. It leaves this table when its client disconnects.
 _EXPORTS: Final = WeakKeyDictionary[Generator[str, None, None], Hashable]()
 _EXPORTS_LOCK: Final = threading.Lock()
-_FILTERS: Final = ("from", "to", "model", "provider", "key", "customer")
+_FILTERS: Final = ("from", "to", "model", "provider", "key", "member", "customer")
 _COLUMNS: Final = (
     "time",
     "receipt",
@@ -79,7 +80,7 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
     before, size = visit.number(visit.query("before")) or None, limits.ROWS_PER_PAGE
     found = console.follower.charges().charges(selection, before, size + 1)
     model, chosen = visit.query("model"), () if visit.who.payer else selection.customers or ()
-    keys = {tag: label_of(key) for tag, key in console.own_keys(visit.who).items()}
+    keys = {tag: label_of(key) for tag, key in _offered_keys(console, visit.who).items()}
     keys |= console.key_names(visit.who, selection.customers or (), selection.end_users or ())
     return visit.render(
         "calls",
@@ -93,6 +94,7 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
         keys={tag.hex(): name for tag, name in keys.items()},
         customers={x.hex(): name for x, name in console.customer_names(visit.who, chosen).items()},
         customer_field=_customer_field(console, visit) if visit.who.role is Role.SELLER else None,
+        members=_member_filter(console, visit, selection),
         agreement=agreement,
     )
 
@@ -165,7 +167,12 @@ def _apply_filters(
         )
         selection = replace(selection, end_users=[x for x in allowed if x.hex() == key])
     if (customer := visit.query("customer")) and selection.customers is None:
-        selection = replace(selection, customers=_accounts_of(console, visit, customer))
+        matches = _accounts_of(console, visit, customer)
+        selection = replace(selection, customers=matches if len(matches) == 1 else [])
+    if visit.query("member"):
+        tags = [bytes.fromhex(each.tag) for each in _keys_of_member(console, visit, selection)]
+        visible = tags if selection.end_users is None else selection.end_users
+        selection = replace(selection, end_users=[each for each in tags if each in visible])
     if is_export:
         check_exportable(console, visit, selection)
     by, model = [Dimension.MODEL, Dimension.PROVIDER], visit.query("model")
@@ -180,25 +187,60 @@ def _apply_filters(
     return period, selection, sales, agreement
 
 
+def _offered_keys(console: ConsoleContext, viewer: Viewer) -> dict[bytes, ApiKey]:
+    """Returns the API keys for a customer's filter, by tag. A lead gets those of its whole team."""
+    team = viewer.key and viewer.is_lead and console.lookup.customer(viewer.key.account)
+    if not team:
+        return console.own_keys(viewer)
+    return {bytes.fromhex(tag): key for tag, key in console.lookup.keys_of(team).items()}
+
+
+def _keys_of_member(
+    console: ConsoleContext, visit: PageRequest, selection: Selection
+) -> list[ApiKey]:
+    """Returns all keys of the query's member, for the seller and for the member's leads."""
+    if not (visit.who.role is Role.SELLER or visit.who.is_lead):
+        return []
+    teams = (console.lookup.customer(each.hex()) for each in selection.customers or ())
+    keys = (key for team in teams if team for key in console.lookup.keys_of(team).values())
+    return [each for each in keys if each.member_id == visit.query("member")]
+
+
+def _member_filter(
+    console: ConsoleContext, visit: PageRequest, selection: Selection
+) -> dict[str, str]:
+    keys = _keys_of_member(console, visit, selection) if visit.query("member") else []
+    return {each.member_id: label_of(each) for each in keys[:1]}
+
+
 def _accounts_of(console: ConsoleContext, visit: PageRequest, customer: str) -> list[bytes]:
-    """Returns the account with this ID. For the seller, also those of customers with this name."""
+    """Returns the account with this ID. For the seller, also those that match it as a name."""
     if account := account_of(customer):
         return [account]
-    return [*console.lookup.accounts_named(customer)] if visit.who.role is Role.SELLER else []
+    if visit.who.role is not Role.SELLER:
+        return []
+    return [*console.lookup.accounts_matching(customer, limits.SUGGESTED_CUSTOMERS)]
 
 
 def _customer_field(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
-    """Returns the seller's filter by customer: its `text`, and some names as `suggestions`."""
+    """Returns the seller's filter by customer: its `text`, some names as `suggestions`, and the
+    `choices` if several customers match.
+    """
     text = visit.query("customer")
     accounts = _accounts_of(console, visit, text)
     if text and not accounts:
         message = visit.gettext("No customer is named %(name)s.", name=text[:100])
         visit.error = visit.error or message
+    names = console.lookup.customer_names(accounts)
     # A link has the account's ID. The name is shown instead, unless it would select others too.
-    for name in console.lookup.customer_names(accounts).values():
+    for name in names.values() if len(accounts) == 1 else ():
         text = name if _accounts_of(console, visit, name) == accounts else text
     first = console.lookup.search("", 0, limits.SUGGESTED_CUSTOMERS)
-    return {"text": text, "suggestions": [*dict.fromkeys(each.title for each in first)]}
+    return {
+        "text": text,
+        "suggestions": [*dict.fromkeys(each.title for each in first)],
+        "choices": {each.hex(): names[each] for each in accounts} if len(accounts) > 1 else {},
+    }
 
 
 def _export_page(console: ConsoleContext, selection: Selection, before: int | None) -> list[Charge]:

@@ -21,6 +21,8 @@ from tallystick_console.pages.forms import (
     customer_of,
     keys_to_end,
     rejections,
+    stopped_keys,
+    translate,
 )
 from tallystick_console.pages.summaries import (
     BY_PAYER,
@@ -76,12 +78,14 @@ def show_customer(
     ranked = summary.by(lambda group: group.end_user or b"") if summary else {}
     by_key = dict([*ranked.items()][: limits.TOP_ROWS])
     standing = visit.attempt(lambda: _standing(console, customer)) or Standing()
+    unsettled = visit.attempt(lambda: console.run(service.unsettled(customer)))
     return visit.render(
         "customer",
         customer=customer,
         from_call=visit.number(visit.query("call")),
         secret=secret,
         added=added,
+        stopped=stopped_keys(console, visit, customer) if secret else (),
         period=period,
         standing=standing,
         chart=daily and build_chart(daily, period),
@@ -95,6 +99,8 @@ def show_customer(
         credits=top_ups and console.run(top_ups.credits(customer.id, limit=limits.TOP_ROWS)),
         debits=debits.of_account(console.database, customer.account, limits.TOP_ROWS),
         causes=visit.query("done") == "pending" and visit.attempt(lambda: _why_pending(console)),
+        unsettled=[translate(visit, each) for each in unsettled or ()],
+        returned=debits.returned_at_closing(console.database, customer.account),
         now_ns=console.database.now_ns(),
         agreement=agreement,
     )

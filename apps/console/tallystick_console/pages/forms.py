@@ -6,7 +6,7 @@ from typing import Final
 
 from tallystick import AccountId, InvalidArgument
 from tallystick.texts.amounts import parse_amount
-from tallystick_console.console import ConsoleContext
+from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal, translatable
@@ -32,23 +32,23 @@ _LABELS: Final = {
 } | dict.fromkeys(("id", "reference"), translatable("Payment ID"))
 
 
+def translate(visit: PageRequest, error: Rejected) -> str:
+    values = {
+        x: translate(visit, y) if isinstance(y, Rejected) else y for x, y in error.values.items()
+    }
+    message, label = visit.gettext(error.template, **values), _LABELS.get(error.field)
+    return f"{visit.gettext(label)}: {message}" if label else message
+
+
 @contextmanager
 def rejections(visit: PageRequest) -> Iterator[None]:
     """Shows why a change was refused, in the visitor's language."""
-
-    def translate(error: Rejected) -> str:
-        values = {
-            x: translate(y) if isinstance(y, Rejected) else y for x, y in error.values.items()
-        }
-        message, label = visit.gettext(error.template, **values), _LABELS.get(error.field)
-        return f"{visit.gettext(label)}: {message}" if label else message
-
     try:
         yield
     except Rejected as error:
         field = "reference" if error.field == "id" else error.field  # `id` is a hidden default
         status = 409 if isinstance(error, NameTaken | Conflict) else 400
-        raise PageError(translate(error), status, field=field) from None
+        raise PageError(translate(visit, error), status, field=field) from None
     except NameTaken:
         raise PageError(
             visit.gettext("An API key already has this name."), 409, field="name"
@@ -99,6 +99,13 @@ def added_with(console: ConsoleContext, visit: PageRequest, key: ApiKey | None) 
     may_remove = visit.who.key is None or visit.who.is_lead
     is_offered = may_remove and keys_to_end(visit) is Ends.MADE_KEYS
     return console.lookup.added_with(key) if key and is_offered else []
+
+
+def stopped_keys(console: ConsoleContext, visit: PageRequest, team: Customer) -> list[str]:
+    """Returns the names of a team's keys that need a new secret, if the viewer manages the team."""
+    if visit.who.key and not visit.who.is_lead:
+        return []
+    return [label_of(key) for key in console.lookup.keys_of(team).values() if key.needs_secret]
 
 
 def amount_field(console: ConsoleContext, visit: PageRequest, most: int = MAX_AMOUNT) -> int:

@@ -3,6 +3,7 @@ key, and that key's children.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -15,9 +16,15 @@ from tallystick.statements.reports import Dimension
 from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.limits import ROWS_PER_PAGE
-from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
+from tallystick_console.pages.forms import (
+    added_with,
+    customer_of,
+    keys_to_end,
+    rejections,
+    stopped_keys,
+)
 from tallystick_console.pages.summaries import BY_PAYER, summarize_amounts, visible_charges
-from tallystick_console.web.site import PageRequest, Pages
+from tallystick_console.web.site import LEDGER_UNREACHABLE, PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey
@@ -65,6 +72,7 @@ def keys(
         spent=summarize_amounts(console, sums).by(lambda group: (group.end_user or b"").hex()),
         secret=secret,
         added=added,
+        stopped=stopped_keys(console, visit, team) if secret else (),
         is_expired=is_expired,
         max_label=limits.MAX_LABEL_CHARACTERS,
         now_ns=console.database.now_ns(),
@@ -98,7 +106,8 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
 def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
     key = _chosen(console, visit)
     if not key.revoked_at:  # otherwise, its name may now be another key's
-        with rejections(visit):
+        # The key has then stopped, and a gateway later ends its SPEND key on the ledger.
+        with rejections(visit), suppress(*LEDGER_UNREACHABLE):
             console.run(console.customers.revoke(key.name, by=visit.who.actor))
     return visit.redirect(_path(visit), done="revoked")
 

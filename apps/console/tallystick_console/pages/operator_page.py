@@ -8,6 +8,7 @@ from starlette.responses import Response
 from tallystick import Client
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.provider_states import read_provider_states
 from tallystick_console.reports.refreshed import BackgroundCache
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
@@ -35,6 +36,7 @@ def health(console: ConsoleContext, visit: PageRequest) -> Response:
         is_shop=is_shop,
         problems=list_problems(database, seen),
         upstreams=upstreams,
+        states=read_provider_states(database),
         workers=read_workers(database),
         uncharged=uncharged_calls.latest(database, MAX_UNCHARGED),
         providers={account.hex(): each.name for account, each in console.providers().items()},

@@ -34,6 +34,7 @@ def overview(console: ConsoleContext, visit: PageRequest) -> Response:
         "overview",
         period=period,
         problems=list_problems(console.database),
+        is_shop=status.is_in_shop(console.database),
         **sales or {"total": None, "progress": None},
         low_names=console.customer_names(visit.who, shown_low),
         low=low,

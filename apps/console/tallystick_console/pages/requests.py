@@ -1,4 +1,4 @@
-"""The requests that were refused or have failed, and the search by request id."""
+"""The requests that were refused or have failed, and the search by request ID or number."""
 
 import re
 from typing import Final
@@ -15,6 +15,7 @@ from tallystick_gateway.store import failed_requests
 
 PAGES: Final = Pages[ConsoleContext]()
 _ID: Final = re.compile("[0-9a-f]{32}")  # servers put it into their own ids, as in chatcmpl-ID
+_NUMBER: Final = re.compile("[0-9]{1,18}")
 # By error code, or else by status. The message that the caller got is always in English.
 _REASONS: Final = {
     "invalid_api_key": translatable("Invalid API key"),
@@ -41,6 +42,10 @@ _REASONS: Final = {
 @PAGES.get("/requests", *ROLES, menu=translatable("Failed requests"))
 def requests(console: ConsoleContext, visit: PageRequest) -> Response:
     viewer, search, size = visit.who, visit.query("id"), limits.ROWS_PER_PAGE
+    if _NUMBER.fullmatch(search):
+        console.follower.refresh()
+        if console.follower.charges().charge(visible_charges(console, viewer), int(search)):
+            return visit.redirect(f"/calls/{int(search)}")
     allowed = {"account": [viewer.payer.account.hex()]} if viewer.payer else {}
     if viewer.payer and not viewer.is_lead:
         allowed["tag"] = [tag.hex() for tag in console.own_keys(viewer)]
@@ -73,6 +78,8 @@ def requests(console: ConsoleContext, visit: PageRequest) -> Response:
 
 
 def _reason(failure: failed_requests.FailedRequest) -> str:
+    if failure.code == "model_not_found" and failure.model:  # no other name is stored
+        return translatable("Paused")
     if known := _REASONS.get(failure.code) or _REASONS.get(failure.status):
         return known
     return (

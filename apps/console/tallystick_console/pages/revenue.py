@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.provider_states import read_provider_states
 from tallystick_console.pages.summaries import Sales, build_chart, chart_period
 from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_console.web.text import translatable
@@ -42,6 +43,7 @@ def earnings(console: ConsoleContext, visit: PageRequest) -> Response:
         **_shared_values(console, visit, period, sales),
         account=visit.attempt(lambda: console.ledger.accounts.get(account, signer=signer)),
         member=member,
+        state=read_provider_states(database).get(provider.name),
         overpaid=member and console.overpaid_commission(member),
         upstreams=[x for x in status.read_upstreams(database) if x.account == account.hex()],
         attempts=status.read_attempts(database).get(provider.name, {}),

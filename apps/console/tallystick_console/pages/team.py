@@ -20,7 +20,13 @@ from tallystick.texts.timestamps import format_instant, parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
-from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
+from tallystick_console.pages.forms import (
+    added_with,
+    customer_of,
+    keys_to_end,
+    rejections,
+    stopped_keys,
+)
 from tallystick_console.pages.summaries import BY_PAYER, SummaryRow, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
@@ -172,6 +178,7 @@ def member_page(
         expires=_expiry_day(team, key),
         secret=secret,
         added=added,
+        stopped=stopped_keys(console, visit, team) if secret else (),
         last_login=people.last_login(console.customers, key),
         now_ns=console.database.now_ns(),
     )

@@ -14,6 +14,7 @@ from tallystick import (
     CaptureSource,
     CardId,
     Client,
+    CorrectionReason,
     DisputeRow,
     HistoryFilter,
     HistoryRecord,
@@ -30,7 +31,7 @@ from tallystick_console import limits
 from tallystick_gateway.billing.pricing import QUOTE_PERIOD_NS
 from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
-from tallystick_ledger.records import Dispute, DisputeAnswer, Meter
+from tallystick_ledger.records import Dispute, DisputeAnswer, Meter, Refund
 from tallystick_ledger.state_rows import DisputeStatus, QuoteRow
 
 _PAGE_RECORDS: Final = 100
@@ -87,6 +88,16 @@ class CallReader:
 
     def dispute(self) -> DisputeRow | None:
         return self.client.rows.get(DisputeRow, [self.charge.sequence], signer=self.signer)[0]
+
+    def refund_reasons(self) -> dict[int, CorrectionReason]:
+        """Returns the reasons of the latest refunds, by sequence number."""
+        found: dict[int, CorrectionReason] = {}
+        for each in self.charge.corrections[-limits.TOP_ROWS :]:
+            wanted = HistoryFilter(since_ns=each.timestamp_ns, until_ns=each.timestamp_ns + 1)
+            entry = next(self._history(wanted), None)
+            if entry and isinstance(record := entry.record, Refund):
+                found[entry.sequence] = record.reason
+        return found
 
     def _pruned_dispute(self) -> DisputeRow | None:
         """Reads an old charge's last dispute from the history, after the ledger pruned its row."""

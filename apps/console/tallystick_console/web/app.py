@@ -27,7 +27,6 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import Message, Receive, Scope, Send
 
 from tallystick import (
-    AccountClosed,
     FundsRefused,
     OutcomeUnknown,
     RecordRefused,
@@ -310,7 +309,6 @@ def _translate_error(visit: PageRequest, error: Exception) -> PageError:
         ),
         (DatabaseUnavailable, 503, _("The database is unreachable. Try again shortly.")),
         ((AccessDenied, UnknownKey), 403, _("The ledger key that this needs has been revoked.")),
-        (AccountClosed, 409, _("The ledger refused this, because an account is closed.")),
         (FundsRefused, 409, _("The ledger refused this, because the funds are not available.")),
     ):
         if isinstance(error, kinds):

@@ -24,6 +24,9 @@ def home(_: object, visit: PageRequest) -> Response:
 
 @PAGES.get("/login")
 def login_form(_: object, visit: PageRequest) -> Response:
+    if visit.session and not (visit.viewer or visit.error):
+        ended = visit.site.logins.resume(visit.session)
+        visit.error = visit.site.explain_end(visit, ended) if ended else ""
     return visit.render("login", is_link=False)
 
 
@@ -57,6 +60,8 @@ def enter(visit: PageRequest, login: Login | None) -> Response:
     """Starts a session, and redirects to its first page."""
     viewer = visit.site.identify(login) if login else None
     if viewer is None:
+        if login and (reason := visit.site.explain_end(visit, login)):
+            raise PageError(reason, 403)
         message = visit.gettext("This API key or link is invalid, used or expired.")
         raise PageError(message, 401)
     wanted = _LINKED.fullmatch(visit.request.cookies.get(visit.cookie_name + _WANTED, ""))

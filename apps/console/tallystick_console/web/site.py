@@ -147,6 +147,7 @@ class Site:
         values: Variables of all templates.
         now_ns: The clock.
         redeem_signed: Returns the login of a provider's own link, given the address and the secret.
+        explain_end: Returns what a login that no longer has a viewer may learn about the reason.
     """
 
     title: str
@@ -160,6 +161,7 @@ class Site:
     values: Mapping[str, object] = field(default_factory=dict)
     now_ns: Callable[[], int] = MACHINE.now_ns
     redeem_signed: Callable[[str, str], Login | None] = lambda _url, _secret: None
+    explain_end: Callable[["PageRequest", Login], str] = lambda _visit, _login: ""
 
     @property
     def prefix(self) -> str:

@@ -46,9 +46,11 @@ class Authenticator:
         return Caller("", principal)
 
     async def find(self, key_hash: str) -> Caller | None:
-        """Returns the caller with this API key, or None. Raises ApiError if the key has expired."""
+        """Returns the caller with this API key, or None. Raises ApiError if it can say more."""
         found = await self._keys.find(key_hash)
         if found is None:
+            if await self._keys.is_of_closed_customer(key_hash):
+                raise ApiError(401, "invalid_api_key", "The seller has closed your account.")
             return None
         key, payer = found
         if not key.is_valid_at(self._now_ns()):

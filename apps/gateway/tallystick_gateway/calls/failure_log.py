@@ -48,7 +48,7 @@ class FailureLog:
                     self._database.blocking.now_ns(),
                     account,
                     key.tag if key else "",
-                    plan.request.model if plan else "",
+                    plan.request.model if plan else error.model,
                     plan.upstream.provider.payee.account.hex() if plan and hold else "",
                     error.status,
                     error.code

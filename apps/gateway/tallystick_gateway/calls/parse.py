@@ -14,6 +14,7 @@ from tallystick_gateway.calls.x402 import PAYMENT_HEADER, X402
 from tallystick_gateway.isolation.fairness import CpuBudget
 from tallystick_gateway.isolation.memory import Allocation, size_of
 from tallystick_gateway.problems import refusals
+from tallystick_gateway.problems.errors import ApiError
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.routing.plan import Caller, Plan
 
@@ -63,7 +64,15 @@ class RequestParser:
     def parse(self, api: Api, given: Json, headers: Mapping[str, str], caller: Caller) -> Plan:
         """Validates a decoded request."""
         with self._cpu.spend(caller.family):
-            return Plan(self._catalog, api, given, headers, caller, self._amounts.read)
+            try:
+                return Plan(self._catalog, api, given, headers, caller, self._amounts.read)
+            except ApiError as error:
+                route = error.code == "model_not_found" and self._catalog.settings.routes.get(
+                    given["model"]
+                )
+                if route and route.paused:
+                    raise refusals.model_paused(given["model"]) from None
+                raise
 
     def parse_for_own_models(self, api: Api, given: Json, caller: Caller) -> Plan:
         """Validates a decoded request, and leaves out all providers that have joined."""

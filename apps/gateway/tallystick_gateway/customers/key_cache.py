@@ -16,6 +16,7 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.problems.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.store.async_database import NO_ANSWER, AsyncDatabase
 from tallystick_gateway.store.changes import changes_since
+from tallystick_gateway.store.key_changes import closed_customer
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 
@@ -42,6 +43,17 @@ class KeyCache:
     async def find_of_member(self, account: str, identity: str) -> tuple[ApiKey, Payer] | None:
         """Returns a member's own API key and its payer, unless that key is revoked."""
         return await self._find(self._keys.find_of_member, account, identity)
+
+    async def is_of_closed_customer(self, hashed: str) -> bool:
+        """Whether the API key with this hash was valid until its customer was closed."""
+        if self._lookups >= limits.MAX_KEY_LOOKUPS:
+            return False
+        self._lookups += 1
+        try:
+            look_up = partial(closed_customer, self._database.blocking, hashed)
+            return await self._database.run(look_up, self._lookup_threads) is not None
+        finally:
+            self._lookups -= 1
 
     async def _find(
         self, look_up: Callable[..., tuple[ApiKey, Payer] | None], *query: str

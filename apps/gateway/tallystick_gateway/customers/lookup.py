@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping
 
 from tallystick import AccountId
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.store import customers, key_lookups, members
+from tallystick_gateway.store import customers, key_changes, key_lookups, members
 from tallystick_gateway.store.api_keys import ApiKey, ApiKeys, Ends
-from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.customers import CLOSED, Customer
 from tallystick_gateway.store.members import MAIN, Member
 
-__all__ = ["MAIN", "Customer", "Ends", "Lookup", "Member"]
+__all__ = ["CLOSED", "MAIN", "Customer", "Ends", "Lookup", "Member"]
 
 
 class Lookup:
@@ -33,8 +33,17 @@ class Lookup:
     ) -> list[Customer]:
         return customers.search_ranked(self._database, text, start, size, amounts)
 
-    def accounts_named(self, name: str) -> list[AccountId]:
-        return customers.accounts_titled(self._database, name)
+    def accounts_matching(self, text: str, size: int) -> list[AccountId]:
+        """Returns the accounts of the customers with exactly this name, or else with this name in
+        any case, or else of up to `size` customers with a name that contains it.
+        """
+        if not (text and text.isprintable()):
+            return []
+        if exact := customers.accounts_titled(self._database, text):
+            return exact
+        found = customers.search_names(self._database, text, size)
+        same = [x for x in found if text.lower() in {x.name.lower(), x.display_name.lower()}]
+        return [each.id for each in same or found]
 
     def page(self, after: str, size: int) -> list[Customer]:
         return customers.page(self._database, after, size)
@@ -57,6 +66,9 @@ class Lookup:
         """Returns an API key with its payer, unless the key is unknown, revoked or expired."""
         found = self._keys.find_by_hash(key_hash)
         return found if found and found[0].is_valid_at(self._database.now_ns()) else None
+
+    def closed_customer(self, key_hash: str) -> Customer | None:
+        return key_changes.closed_customer(self._database, key_hash)
 
     def key(self, team: Customer, tag: str) -> ApiKey | None:
         """Returns a customer's newest API key with this tag, even if the key is revoked."""

@@ -43,7 +43,8 @@ from tallystick_gateway.problems.errors import NameTaken, Rejected
 from tallystick_gateway.store import customers, key_changes, key_lookups, members
 from tallystick_gateway.store.api_keys import MAIN, ApiKey, Ends, Restrictions
 from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED, Customer
-from tallystick_gateway.store.debits import RETURN, Debit
+from tallystick_gateway.store.debits import CLOSING_PREFIX, RETURN, Debit
+from tallystick_gateway.store.payments import CANCELLED, Payments
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_gateway.top_up.service import open_debits
@@ -351,13 +352,56 @@ class Customers(Teams):
         owner = await self.owner(customer)
         return await self.debits.take(customer.account, owner, kind, debit_id, amount)
 
+    async def unsettled(self, customer: Customer) -> list[Rejected]:
+        """Returns what is open between a customer and the gateway, each with its cure."""
+        row, amount, found = await self.account(customer), self.amounts.format, []
+        if row and row.balance < 0:
+            found.append(self._debt_error(row))
+        if owed := sum(each.rest for each in await self.claims(customer) or ()):
+            found.append(
+                Rejected(
+                    "It owes %(amount)s in open claims. Have them paid or waived first.",
+                    amount=amount(owed),
+                )
+            )
+        unpaid = await to_thread(Payments(self.database).unpaid, customer.account)
+        if paid := sum(each.amount for each in unpaid if each.failure != CANCELLED):
+            found.append(
+                Rejected(
+                    "It has paid %(amount)s that is not credited yet. Complete or cancel those "
+                    "top-ups first.",
+                    amount=amount(paid),
+                )
+            )
+        if count := await self._count_open_disputes(customer):
+            found.append(
+                Rejected("Its open disputes need an answer first: %(count)s.", count=count)
+            )
+        return found
+
+    async def _count_open_disputes(self, customer: Customer) -> int:
+        for reader in await self.readers(customer):
+            with suppress(AccessDenied):
+                rows, now_ns = await self.client.disputes(signer=reader), self.client.now_ns()
+                return sum(x.is_open_at(now_ns) and x.payer_account == customer.id for x in rows)
+        return 0
+
+    def _debt_error(self, row: AccountRow) -> Rejected:
+        return Rejected(
+            "It owes %(amount)s. Once it has paid, add that amount as credit.",
+            amount=self.amounts.format(-row.balance),
+        )
+
     async def close(self, customer: Customer) -> Customer:
         """Revokes all of a customer's API keys. For a managed customer, it also returns the unused
-        credit and closes the account, permanently. It is safe to repeat.
+        credit and closes the account, permanently, unless anything is `unsettled`. It is safe to
+        repeat.
         """
         state = CLOSING if customer.is_managed else CLOSED
         if customer.is_managed and await self.account(customer) is None:
             raise Rejected("The gateway's OWNER key no longer controls this account.")
+        if customer.is_managed and customer.is_open and (open_ := await self.unsettled(customer)):
+            raise open_[0]
         customer = await to_thread(key_changes.set_customer_state, self.database, customer, state)
         if customer.state == CLOSED:
             return customer
@@ -369,8 +413,10 @@ class Customers(Teams):
         disputes, now_ns = await self.client.disputes(signer=owner), self.client.now_ns()
         if any(each.is_open_at(now_ns) for each in disputes):  # a closed account gets no refund
             raise Rejected("Its keys are revoked. Answer its open disputes, and close it again.")
+        if row and row.balance < 0:  # a running call has used its credit limit
+            raise self._debt_error(row)
         if row and row.credits_posted > row.debits_posted:
-            debit_id = f"close-{row.credits_posted}-{row.debits_posted}"
+            debit_id = f"{CLOSING_PREFIX}{row.credits_posted}-{row.debits_posted}"
             while not (await self.withdraw(customer, RETURN, debit_id)).amount:
                 debit_id += "-again"  # a restore has left this debit as a shortfall
         if row and AccountFlags.CLOSED not in row.flags:

@@ -26,7 +26,7 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 
 @dataclass(frozen=True, slots=True)
 class OfferReview:
-    """A provider's offer. Each of `models` has its server, its limits and its prices."""
+    """A provider's offer. Each of `models` has its server, region, limits and prices."""
 
     name: str
     account: str
@@ -54,6 +54,7 @@ def describe_models(
             route.model_dump(include={"upstream", "image_tokens"})
             | {"model": model, "max_output": min(limit, route.max_output), "prices": prices}
             | {"networks": sorted(terms.networks_for(route.upstream))}
+            | {"region": route.region or file.region}
         )
     return models
 

@@ -230,10 +230,11 @@ class PaymentRefused(TallystickError):  # noqa: N818 - as above
 class ApiError(TallystickError):
     """An HTTP error response for a client. `param` is the request field that caused it, if any.
 
-    `reason` is for the log only.
+    `reason` is for the log only. `model` names a model of the settings that is not on sale.
     """
 
     reason = ""
+    model = ""
 
     def __init__(
         self,

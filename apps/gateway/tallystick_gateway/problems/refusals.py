@@ -263,3 +263,10 @@ def _customer_refusal(error: TallystickError) -> ApiError | None:
         if isinstance(error, kinds):
             return payment_required(code, message)
     return None
+
+
+def model_paused(model: str) -> ApiError:
+    message = f"The seller has paused the model {model!r}: see /v1/models."
+    error = ApiError(404, "model_not_found", message, param="model")
+    error.model = model
+    return error

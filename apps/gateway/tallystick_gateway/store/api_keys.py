@@ -40,7 +40,7 @@ from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import URL_VARIABLE, Database, WriteTransaction
 from tallystick_gateway.store.directory import is_in_use
 from tallystick_gateway.store.key_changes import PREFIX, hash_of, new_secret
-from tallystick_gateway.store.key_rows import ApiKey, LoadedKey, StoredKey
+from tallystick_gateway.store.key_rows import UNKNOWN_SECRET, ApiKey, LoadedKey, StoredKey
 from tallystick_gateway.store.members import MAIN, Member, new_id
 from tallystick_gateway.store.schema import API_KEYS
 from tallystick_gateway.store.terms import Restrictions, Terms
@@ -201,7 +201,8 @@ class ApiKeys:
             key_changes.revoke_all(change, [each for each in made if each.parent])
             for each in made:
                 if not each.parent:
-                    self.rotate(each.name)
+                    marked = hash_of(self.rotate(each.name))[: -len(UNKNOWN_SECRET)]
+                    self.update(change, each, hash=marked + UNKNOWN_SECRET)
 
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.

@@ -7,7 +7,7 @@ putting back an earlier state of the whole log. All functions block.
 
 import json
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
@@ -170,17 +170,24 @@ def last_number(database: Database) -> int:
 
 
 def page(
-    database: Database, size: int, *, after: int | None = None, before: int = 0, search: str = ""
+    database: Database,
+    size: int,
+    *,
+    after: int | None = None,
+    before: int = 0,
+    search: str = "",
+    accounts: Iterable[bytes] = (),
 ) -> list[Entry]:
-    """Returns the genuine entries that contain a text: those `after` a number oldest first, and
-    otherwise newest first.
+    """Returns the genuine entries that contain a text, or else one of `accounts`: those `after` a
+    number oldest first, and otherwise newest first.
     """
     log, text = AUDIT_LOG.c, _printable(search)
     low, high = after or 0, before or 2**63 - 1
     where = [log.number > low, log.number < high]
     if text:
         columns = log.actor, log.action, log.subject, log.details
-        where.append(or_(*(each.icontains(text, autoescape=True) for each in columns)))
+        has_text = (each.icontains(text, autoescape=True) for each in columns)
+        where.append(or_(*has_text, *(log.details.contains(each.hex()) for each in accounts)))
     order = log.number.desc() if after is None else log.number.asc()
     rows = database.rows(AUDIT_LOG, *where, order=[order], limit=size)
     return [each for each in map(_entry_of, rows) if low < each.number < high]

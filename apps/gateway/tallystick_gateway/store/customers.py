@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final, Self
 
-from sqlalchemy import ColumnElement, or_, select
+from sqlalchemy import ColumnElement, and_, func, or_, select
 
 from tallystick import AccountId, InvalidArgument
 from tallystick_gateway.problems.errors import AlreadyTaken, NotFound, Rejected
@@ -170,6 +170,15 @@ def page(database: Database, after: str, size: int | None) -> list[Customer]:
 def search(database: Database, text: str, start: int, size: int) -> list[Customer]:
     """Returns the customers whose names, contact or account contain a text, ordered by name."""
     rows = database.rows(CUSTOMERS, *_containing(text), order=_BY_NAME, offset=start, limit=size)
+    return [*map(from_row, rows)]
+
+
+def search_names(database: Database, text: str, size: int) -> list[Customer]:
+    """Returns the customers whose names contain a text, those that equal it first."""
+    names = CUSTOMERS.c.name, CUSTOMERS.c.display_name
+    has_text = or_(*(each.icontains(text, autoescape=True) for each in names))
+    is_other = and_(*(func.lower(each) != func.lower(text) for each in names))
+    rows = database.rows(CUSTOMERS, has_text, order=[is_other, *_BY_NAME], limit=size)
     return [*map(from_row, rows)]
 
 

@@ -17,6 +17,7 @@ from tallystick_ledger.ids import NS_PER_S
 
 RETURN: Final = "return"
 CHARGEBACK: Final = "chargeback"
+CLOSING_PREFIX: Final = "close-"  # of the IDs of the returns that closing a customer makes
 _SUBJECT: Final = "debits"  # in `restore_checks`
 _AMOUNTS: Final = ("requested", "amount", "repeated_amount", "shortfall")  # stored as text
 
@@ -92,6 +93,10 @@ def of_account(database: Database, account: str, limit: int | None = None) -> li
     newest = WITHDRAWALS.c.created_at.desc()
     rows = database.rows(WITHDRAWALS, order=[newest], limit=limit, account=account)
     return _oldest_first(rows)[::-1]
+
+
+def returned_at_closing(database: Database, account: str) -> int:
+    return sum(x.amount for x in of_account(database, account) if x.id.startswith(CLOSING_PREFIX))
 
 
 def of_accounts(database: Database, accounts: Iterable[bytes]) -> list[Debit]:

@@ -230,7 +230,13 @@ def _sqlite(path: Path) -> Engine:
     )
     lenient = partial(str, encoding="utf-8", errors="replace")  # likewise for invalid text
     event.listen(engine, "connect", lambda new, _: setattr(new, "text_factory", lenient))
+    event.listen(engine, "connect", lambda new, _: new.create_function("lower", 1, _lower))
     return engine
+
+
+def _lower(value: object) -> object:
+    """Replaces SQLite's `lower`, with which a search ignores the case of ASCII letters only."""
+    return value.lower() if isinstance(value, str) else value
 
 
 def _postgresql(url: str) -> tuple[Engine, Callable[[Connection, float], None]]:

@@ -22,6 +22,7 @@ from tallystick_gateway.store.terms import Terms
 
 PREFIX: Final = "sk-tally-"
 _SECRET_BYTES: Final = 32
+_REVOKED: Final = "key.revoked"
 _RECORDED: Final = ("spend_key", "parent", "label", "member", "is_lead", "acts_for")
 
 
@@ -64,17 +65,22 @@ def set_acts_for(database: Database, key: ApiKey, source: str) -> None:
         record_terms(change, key, {"acts_for": source})
 
 
-def revoke_all(change: WriteTransaction, keys: Sequence[ApiKey]) -> None:
-    """Revokes API keys with their children, and removes the members that have no other key."""
+def revoke_all(
+    change: WriteTransaction, keys: Sequence[ApiKey], *, is_closing: bool = False
+) -> None:
+    """Revokes API keys with their children, and removes the members that have no other key.
+
+    If their customer `is_closing`, each key gets an entry that `closed_customer` can find.
+    """
     now_s = change.database.now_s()
     parents = {key.tag for key in keys if not key.revoked_at}
     for key in keys:
-        if not key.revoked_at and key.parent not in parents:
+        if not key.revoked_at and (is_closing or key.parent not in parents):
             update(change, key, revoked_at=now_s)
             revoke_children(change, key)
-            record(
-                change, "key.revoked", key, before={"revoked_at": 0}, after={"revoked_at": now_s}
-            )
+            details = {"before": {"revoked_at": 0}, "after": {"revoked_at": now_s}}
+            once, whose = key.id if is_closing else "", {"account": key.account, "tag": key.tag}
+            audit_log.record_once(change, _REVOKED, key.name, once, **whose, **details)
     update_member_states(change, {key.member_id for key in keys})
 
 
@@ -114,11 +120,26 @@ def set_customer_state(database: Database, customer: Customer, state: str) -> Cu
         if known.state == state or (known.state, state) == (CLOSED, CLOSING):
             return known
         if state in {CLOSING, CLOSED}:
-            revoke_all(change, [each.key for each in key_rows.select(database, account=account)])
+            keys = [each.key for each in key_rows.select(database, account=account)]
+            revoke_all(change, keys, is_closing=True)
         elif known.is_managed:
             customers.require_open(known)
         reload_keys(change, account=account)
         return customers.save(database, change, known, state or "resumed", state=state)
+
+
+def closed_customer(database: Database, hashed: str) -> Customer | None:
+    """Returns the closed customer whose API key has this hash, if it was valid until then."""
+    for each in key_rows.select(database, hash=hashed):
+        key = each.key
+        was_valid = not 0 < key.expires_at <= key.revoked_at
+        if (
+            was_valid
+            and not each.customer.is_open
+            and audit_log.has(database, _REVOKED, key.name, key.id)
+        ):
+            return each.customer
+    return None
 
 
 def set_customer_terms(change: WriteTransaction, customer: Customer, given: Terms) -> None:

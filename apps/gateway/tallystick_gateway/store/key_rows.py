@@ -19,6 +19,7 @@ from tallystick_gateway.store.members import Member, new_id
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, MEMBERS
 from tallystick_gateway.store.terms import NOTHING, Terms, combine
 
+UNKNOWN_SECRET: Final = "0" * 16  # ends the hash of a key whose secret nobody has
 _POSITION_BITS: Final = 24  # for the keys of one change
 _BY_HASH: Final = JoinedTables(
     {
@@ -133,6 +134,11 @@ class ApiKey(_KeyOfMember):
     def family(self) -> str:
         """The tag under which a key and its children share their rate limits."""
         return self.parent or self.tag
+
+    @property
+    def needs_secret(self) -> bool:
+        """Whether the key has stopped with the key that it was shown to, until it is rotated."""
+        return self.hash.endswith(UNKNOWN_SECRET) and not self.revoked_at
 
     @property
     def is_valid(self) -> bool:

@@ -123,7 +123,10 @@ async def test_failed_requests_are_listed_only_for_their_parties(web, keys):
 async def test_the_seller_pauses_resumes_and_removes_a_provider(web):
     seller, found = await web.visit(SELLER), []
     for action in ("pause", "resume", "remove"):
-        assert await seller.post("/providers/change", provider="lab", action=action) == 303
+        assert (
+            await seller.post("/providers/change", provider="lab", action=action, confirmed=1)
+            == 303
+        )
         lab = web.console.providers()[bytes.fromhex(id_of("lab"))].member
         found.append((lab.terms.get("is_paused", False), lab.is_removed))
     assert found == [(True, False), (False, False), (False, True)]

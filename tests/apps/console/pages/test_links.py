@@ -77,7 +77,7 @@ async def test_a_call_leads_to_its_customer_and_back(ledger_web, teams):
 async def test_only_the_seller_finds_calls_by_a_customers_name(ledger_web):
     staff, provider = [await ledger_web.visit(x) for x in (SELLER, Login(Role.PROVIDER))]
     assert [x[2] for x in table(await page(staff, "/calls", customer="dan"), "Calls")] == ["dan"]
-    assert "No customer is named da." in await page(staff, "/calls", customer="da")
+    assert "No customer is named dx." in await page(staff, "/calls", customer="dx")
     assert not ledger_web.shown.lines
     await page(provider, "/calls", customer="dan")
     assert not ledger_web.shown.lines

@@ -65,7 +65,7 @@ def test_a_threshold_may_be_spelt_as_vendors_do(above):
 
 @pytest.mark.parametrize("above", ["128.000", "12,80", "1M", "K", "1.5K", "-1000"])
 def test_an_unclear_threshold_is_refused_with_examples(above):
-    with pytest.raises(PageError, match=f"long prompts: {above}. .* 128K"):
+    with pytest.raises(PageError, match=f"tokens: {above}. .* 128K"):
         read_own_bands(VISIT, {"band0_above": above, "band0_input": "3"}, 1)
 
 

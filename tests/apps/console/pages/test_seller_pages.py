@@ -72,7 +72,9 @@ def test_a_charged_call_is_found_by_its_request_id_but_only_by_its_parties(shop)
         assert visitor.get("/requests", id=request_id).headers["location"].endswith(f"/{number}")
     for visitor in (shop.visit(other), shop.staff("provider", "lab-b")):
         for wanted in (request_id, "0" * 32, "'; --"):
-            assert "No call or failed request has this ID." in visitor.page("/requests", id=wanted)
+            assert "No call or failed request has this number or ID." in visitor.page(
+                "/requests", id=wanted
+            )
 
 
 def test_failures_are_bounded_in_number_and_time(tmp_path, monkeypatch):
@@ -153,7 +155,9 @@ def test_a_statement_leads_from_the_opening_to_the_closing_balance(shop):
     eventually(lambda: "Opening balance" in lead.get("/statement", download=1).text)
     assert "Opening balance" not in shop.visit(member).page("/statement")
     seller.post(f"/customers/{account}/close", name="stated")
-    eventually(lambda: rows() == [*start, ("Withdrawal", -left), calls, ("Closing balance", 0)])
+    eventually(
+        lambda: rows() == [*start, ("Returned credit", -left), calls, ("Closing balance", 0)]
+    )
 
 
 @pytest.mark.extended

@@ -49,4 +49,4 @@ def test_no_page_builds_its_own_selection():
     }
     # The second function finds the refunds of a charge that the viewer may see. The third reads
     # no amounts with its own: it finds out which payers of visible charges are not grants.
-    assert builders == {"summaries.visible_charges", "call.refund", "summaries.summarize"}
+    assert builders == {"summaries.visible_charges", "call.refund", "summaries.summarize_amounts"}

@@ -66,4 +66,5 @@ def test_translation_matches_the_messages_and_placeholders_in_use():
         english, chinese = (sorted(re.findall(r"%\(\w+\)s|%%?", x)) for x in (message, translation))
         assert translation
         assert "你" not in translation, "The console addresses its reader as 您."
+        assert not re.search(r"(?i)\btoken\b", translation), "A token is 词元."
         assert english == chinese, message

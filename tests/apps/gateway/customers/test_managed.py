@@ -81,7 +81,7 @@ async def test_withdrawals_happen_once_across_a_crash_and_a_restore(seller, monk
         with pytest.raises(ZeroDivisionError):
             await service.withdraw(team, RETURN, "r-1", 300)
     assert (await service.withdraw(team, RETURN, "r-1", 300)).amount == 300
-    for arguments in (("r-1", 301), ("r-2", 701), ("r 3", 1)):
+    for arguments in (("r-1", 301), ("r-2", 701), ("r 3 ", 1)):
         with pytest.raises(Rejected):
             await service.withdraw(team, RETURN, *arguments)
     lose_database(seller, tmp_path / "backup")
