@@ -67,7 +67,7 @@ class ModelPrices:
     ) -> tuple[int, bytes]:
         """Returns the cost and the encoding of a usage, at the prices of `at_ns`.
 
-        `terms` are those of the hold, if there is one.
+        `terms` is None for a charge without a hold.
 
         Raises:
             Unpriced: The card has no price for part of the usage.
