@@ -1,11 +1,13 @@
 """Request logs are read as people save them."""
 
 import json
+from contextlib import closing
 
 import pytest
 
 from tallystick.prices._server_usage import read_usage
 from tallystick.prices.usage import Usage, parse_usage
+from tallystick.statements.reconciliation.period_log import PeriodLog
 from tallystick.statements.reconciliation.request_log import InvalidRequestLog, read_request_log
 
 HOLD = "0123456789abcdef" * 2
@@ -132,3 +134,14 @@ def test_only_probes_and_failures_without_output_are_free(tmp_path):
 def test_errors_name_the_line(tmp_path, text, line, reason):
     with pytest.raises(InvalidRequestLog, match=f"line {line}: .*{reason}"):
         read(tmp_path, text)
+
+
+def test_a_line_of_another_period_is_set_aside_unchanged(tmp_path):
+    lines = [
+        {"id": "HOLD", "time": 1798740000, "prompt_tokens": 9, "cached_tokens": 4, "model": "元"},
+        {"id": "HOLD-probe", "status": 499, "events": 3, "min_output_tokens": 2},
+    ]
+    requests = read(tmp_path, "\n".join(map(json.dumps, lines)))
+    with closing(PeriodLog(range(1))) as log:
+        log.add(requests)
+        assert [*log.lines({bytes.fromhex(HOLD)})] == requests

@@ -5,7 +5,7 @@ known only after the ledger has been read, so such lines wait in a temporary fil
 """
 
 import heapq
-import pickle
+import json
 import sqlite3
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import replace
@@ -13,12 +13,15 @@ from operator import attrgetter, itemgetter
 from typing import Final
 
 from tallystick.prices.meters import Group
+from tallystick.prices.usage import Usage
 from tallystick.statements.reconciliation.request_log import Request, tokens
 
 _TEST_ID: Final = "health-check"
 _TEST_TOKENS: Final = {Group.INPUT_TOKENS: 256, Group.OUTPUT_TOKENS: 16}  # with a chat template
 _SPARE_TESTS: Final = 100  # for outages, during which the log gets no calls
-_values_of: Final = attrgetter(*Request.__match_args__)  # a tuple is pickled much faster
+# The fields of a `Request` that JSON can store as they are.
+_PLAIN: Final = [x for x in Request.__match_args__ if x not in {"hold", "usage", "detailed"}]
+_plain_values: Final = attrgetter(*_PLAIN)
 
 
 class PeriodLog:
@@ -54,7 +57,7 @@ class PeriodLog:
                 self._own.append((self.line_count, request, self._test_count * is_test))
                 self._named.add(request.hold)
             elif request.hold:
-                row = self.line_count, request.hold, pickle.dumps(_values_of(request))
+                row = self.line_count, request.hold, _encode(request)
                 self._others.execute("INSERT INTO line VALUES (?, ?, ?)", row)
                 if request.time_ns is None:
                     self._unseen.add(request.hold)
@@ -85,9 +88,21 @@ class PeriodLog:
     def _other_lines(self, holds: Container[bytes]) -> Iterator[tuple[int, Request]]:
         for position, hold, stored in self._others.execute("SELECT * FROM line ORDER BY position"):
             if hold in holds or hold in self._unseen:
-                request = Request(*pickle.loads(stored))  # noqa: S301 - written by `add`
+                request = _decode(hold, stored)
                 if hold in holds or request.time_ns is None:
                     yield position, request
+
+
+def _encode(request: Request) -> str:
+    usage = None if request.usage is None else [(meter.label, n) for meter, n in request.usage]
+    return json.dumps((usage, [each.name for each in request.detailed], _plain_values(request)))
+
+
+def _decode(hold: bytes, text: str) -> Request:
+    counts, groups, values = json.loads(text)
+    usage = None if counts is None else Usage(dict(counts))
+    plain = dict(zip(_PLAIN, values, strict=True))
+    return Request(hold=hold, usage=usage, detailed=frozenset(Group[x] for x in groups), **plain)
 
 
 def _is_short_test(request: Request) -> bool:
