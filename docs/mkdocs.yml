@@ -91,6 +91,8 @@ nav:
       - operations/upgrade.md
       - operations/certificates.md
       - operations/membership.md
+      - operations/production-backups.md
+      - operations/archive.md
       - operations/disaster-recovery.md
       - operations/after-a-restore.md
       - operations/security.md
@@ -98,6 +100,7 @@ nav:
       - guides/cross-ledger.md
   - Reference:
       - concepts.md
+      - limits.md
       - tested.md
       - reference/settings.md
       - reference/errors.md

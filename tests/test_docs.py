@@ -12,7 +12,7 @@ import pytest
 from tests.manual import DOCS, section
 from tests.tiers import has_quick_tests
 
-MAX_CORE_WORDS = 12_000
+MAX_CORE_WORDS = 4_500
 MAX_CONTRIBUTING_WORDS = 1_500
 DOCUMENTS = (
     "*.md",

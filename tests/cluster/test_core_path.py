@@ -81,7 +81,9 @@ def test_nodes_on_separate_machines_pay_and_are_restored(tmp_path):
             shutil.rmtree(host.home)
             host.home.mkdir()
 
-        block = FENCE.search(section(BACKUP, "Restore on separate machines"))[2]
+        block = FENCE.search(
+            section("operations/production-backups.md", "Restore on separate machines")
+        )[2]
         decision, for_each_host = block.split("\n", 1)
         parties.follow(decision)
         for host in hosts:

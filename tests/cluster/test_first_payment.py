@@ -1,4 +1,4 @@
-"""The step that `tallystick cluster up` suggests works, and so does the manual's first payment."""
+"""The step that `tallystick cluster up` suggests works, and so does a first payment."""
 
 import shlex
 from pathlib import Path
@@ -6,12 +6,20 @@ from pathlib import Path
 import pytest
 from tests.cli.commands.command_line import Run, run
 from tests.cluster.user_directory import cluster_directory
-from tests.manual import FENCE, section
+from tests.manual import section
 
 from tallystick.profile import CLUSTER_DIRECTORY
 
 __all__ = ["cluster_directory", "run"]  # a fixture
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+PAYMENT = (
+    "tallystick principal new alice bob",
+    "tallystick unit new USD --issuer alice",
+    "tallystick account open alice bob --unit USD",
+    "tallystick issue alice.usd 100 USD",
+    "tallystick transfer alice.usd bob.usd 12.50 USD",
+)
+PROOF = "tallystick receipt alice.usd 7", "tallystick verify 7.tlog-proof"
 
 
 def test_a_new_cluster_produces_a_verified_receipt(run: Run) -> None:
@@ -21,9 +29,7 @@ def test_a_new_cluster_produces_a_verified_receipt(run: Run) -> None:
     (step,) = (line for line in started.out.splitlines() if line.startswith("  tallystick "))
     assert step.strip() in section("guides/nodes.md", "Create accounts and money")
     assert "Before you use real money" in started.out
-    block = FENCE.search(section("operations/deploy.md", "A cluster on one machine"))[2]
-    payment = block.splitlines()[1:]
-    for line in (*payment[:-2], step, *payment[-2:]):
+    for line in (*PAYMENT, step, *PROOF):
         ran = run(*shlex.split(line, comments=True)[1:])
         assert ran.exit_code == 0, (line, ran.err)
     assert "12.50 USD" in ran.out

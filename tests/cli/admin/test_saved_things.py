@@ -45,7 +45,7 @@ def test_two_providers_restore_pay_remove_the_third_and_back_up(tmp_path):
         creation = section("operations/backup.md", "Create a ledger backup")
         add_key, back_up = FENCE.search(creation)[2].splitlines()
         follow(f"b$ {add_key}\na$ tallystick proposal sign PROPOSAL\nb$ {back_up}")
-        follow(section("operations/backup.md", "What to save"))
+        follow(section("operations/production-backups.md", "What to save"))
 
         for party in (a, b, c):
             kill(party.process)
@@ -71,7 +71,7 @@ def test_a_provider_restores_its_only_node(tmp_path):
 
     with Network(rtt_ms=0) as network, Parties(tmp_path, network) as parties:
         follow(ONE_NODE)
-        follow(section("operations/backup.md", "What to save"))
+        follow(section("operations/production-backups.md", "What to save"))
         a = parties["a"]
         del a.variables["TALLYSTICK_PROFILE"]
         unasked = "tallystick restore ../backup --decide -k ledger/keys/operator.key"
