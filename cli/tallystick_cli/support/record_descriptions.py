@@ -36,6 +36,7 @@ from tallystick_ledger.records import (
     Destination,
     Issue,
     Issuer,
+    Key,
     Kind,
     Meter,
     Raw,
@@ -412,7 +413,8 @@ def _extra_details(record: Record, names: Names) -> Iterator[str]:
     for name, word in _PRINCIPALS.items():
         principal = getattr(record, name, None)
         if principal and any(principal):
-            yield f"{word} {names.principal(principal)}".strip()
+            relation = "of" if isinstance(record, Key) else word  # or it reads as the key's name
+            yield f"{relation} {names.principal(principal)}".strip()
     for name, word in _IDS.items():
         value = getattr(record, name, None)
         if value and any(value):

@@ -9,7 +9,7 @@ from contextlib import closing
 from datetime import UTC
 
 import pytest
-from tests.apps.console.browsing import steps, table, tile
+from tests.apps.console.browsing import Visitor, steps, table, text_of, tile
 from tests.apps.console.conftest import eventually
 from tests.apps.gateway.monitoring.cures import cured, words_of
 from tests.apps.gateway.processes import TALLYSTICK
@@ -18,6 +18,7 @@ from tallystick_cli.support.options import session
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.auditor.reports import AuditSync
+from tallystick_console.auditor.server import PAGES as AUDITORS_PAGES
 from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_gateway.problems.seller_problems import ProblemKind
 from tallystick_node.admin.key_backup import back_up_keys
@@ -137,7 +138,22 @@ def test_the_operator_lists_the_lost_calls(shop):
     assert {(each["customer"], each["model"]) for each in calls} == {("ann", "m-small")}
     assert calls[0]["hold"] in shop.hub.labs["lab-a"].model.asked[-1].headers.values()
     rows = table(shop.staff("operator").page("/lost-calls"), "Lost calls")
-    assert [(row[1], steps(row[-1])) for row in rows] == lost[::-1]
+    assert [(row[2], steps(row[-1])) for row in rows] == lost[::-1]
+    assert {row[1] for row in rows} == {"ann"}
+
+
+@pytest.mark.usefixtures("reused")
+def test_the_auditor_sees_the_restore_on_each_page(shop):
+    words = ["console", "audit", "-k", "auditor", "--listen", "127.0.0.1:0"]
+    options = {"cwd": shop.hub.home, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([TALLYSTICK, *words], **options) as process:
+        try:
+            link = process.stdout.readline().strip()
+            auditor = Visitor(link.partition("/console/")[0], link)
+            for page in AUDITORS_PAGES:
+                assert text_of(auditor, page.path).count("restored from a backup") == 1
+        finally:
+            process.terminate()
 
 
 @pytest.mark.parametrize("is_behind", [False, True])
