@@ -52,7 +52,9 @@ def main():
             for name in options.only:
                 with JOBS[name](ledger) as (command, baseline):
                     spent_s, peak_mb = measure(ledger.directory, command)
-                    baseline_s, _ = measure(ledger.directory, baseline)
+                    baseline_s, _ = measure(
+                        ledger.directory, baseline() if callable(baseline) else baseline
+                    )
                 print(
                     f"  {name:<20}{spent_s:7.2f} s, baseline{baseline_s:7.2f} s, "
                     f"ratio{spent_s / baseline_s:5.1f},{peak_mb:5} MB",

@@ -1,4 +1,7 @@
-"""The benchmark's jobs. Each prepares its input, and yields a command and its baseline."""
+"""The benchmark's jobs. Each prepares its input, and yields a command and its baseline.
+
+A baseline that needs the command's output is a function that returns it.
+"""
 
 import csv
 import secrets
@@ -6,6 +9,7 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing, contextmanager
+from functools import partial
 
 from tests.cli.benchmark import baselines
 from tests.cli.benchmark.ledger import TALLYSTICK, meter_events
@@ -128,33 +132,33 @@ def statement(ledger):
 
 @job
 def export(ledger):
+    run(ledger, report(ledger, "statement"))  # fills the cache
+    files = {name: f"export/{name}.csv" for name in ("postings", "usage")}
     words = report(ledger, "export", "--format csv --out export --overwrite")
-    tables = {name: ledger.directory / "export" / f"{name}.csv" for name in ("postings", "usage")}
-    if not all(each.exists() for each in tables.values()):
-        run(ledger, words)
-        store_cells(ledger, tables)
-    yield words, baseline(baselines.copy_cells, *tables)
+    yield words, partial(with_cells, ledger, files, baseline(baselines.copy_cells, *files))
 
 
 @job
 def console_csv(ledger):
     count = str(ledger.calls * 3 // 10)
     program = sys.executable, "-m", "tests.cli.benchmark.console", ledger.account("provider"), count
-    if not (file := ledger.directory / "calls.csv").exists():
-        run(ledger, program)
-        store_cells(ledger, {"calls": file})
-    yield program, baseline(baselines.copy_calls)
+    yield (
+        program,
+        partial(with_cells, ledger, {"calls": "calls.csv"}, baseline(baselines.copy_calls)),
+    )
 
 
-def store_cells(ledger, files):
-    """Loads CSV files into the tables that `baselines.copy_cells` writes out again."""
+def with_cells(ledger, files, program):
+    """Returns a baseline, after loading the job's CSV files into the tables that it writes out."""
+    (ledger.directory / "cells.sqlite").unlink(missing_ok=True)
     with closing(sqlite3.connect(ledger.directory / "cells.sqlite")) as db, db:
         for table, path in files.items():
-            with path.open(newline="") as file:
+            with (ledger.directory / path).open(newline="") as file:
                 rows = csv.reader(file)
                 columns = [f"c{index} NUMERIC" for index, _ in enumerate(next(rows))]
                 db.execute(f"CREATE TABLE {table} ({', '.join(columns)})")
                 db.executemany(f"INSERT INTO {table} VALUES ({','.join('?' * len(columns))})", rows)
+    return program
 
 
 @job
