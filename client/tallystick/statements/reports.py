@@ -601,8 +601,8 @@ def _ranges_to_search(
 
 
 def _charge_from_rows(rows: list[tuple[Any, ...]], unit: UnitId, tables: Tables) -> Charge:
-    total = Sum()
-    for row in rows:
+    total = _sums.add_row(None, rows[0][8:], tables.meters)
+    for row in rows[1:]:
         _sums.add_row(total, row[8:], tables.meters)
     sequence, timestamp_ns, kind, *stored, cited = rows[-1][:8]
     customer, provider, model, end_user = map(tables.decode, stored)

@@ -35,9 +35,9 @@ def download(console, count):
 async def main(keys, account, count):
     async with AsyncClient.from_profile(".", key="provider") as client:
         settings = settings_of(keys, unit=account.unit, account=account.id.hex())
-        with await asyncio.to_thread(connect) as ledger:
-            console = ConsoleContext(settings, keys, ledger, client)
-            await asyncio.to_thread(download, console, count)
+        ledger = await asyncio.to_thread(connect)
+        await asyncio.to_thread(download, ConsoleContext(settings, keys, ledger, client), count)
+        await asyncio.to_thread(ledger.close)
 
 
 if __name__ == "__main__":

@@ -4,8 +4,9 @@ import csv
 import inspect
 import io
 import threading
-from collections.abc import Generator, Hashable
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -23,6 +24,7 @@ from tallystick_console.pages.summaries import (
     BY_PAYER,
     ChargeSummary,
     SummaryRow,
+    count_tokens,
     summarize,
     visible_charges,
 )
@@ -31,6 +33,7 @@ from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.store.logins import Role
+from tallystick_ledger.ids import NS_PER_S
 
 PAGES: Final = Pages[ConsoleContext]()
 ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)
@@ -38,6 +41,7 @@ ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)
 _EXPORTS: Final = WeakKeyDictionary[Generator[str, None, None], Hashable]()
 _EXPORTS_LOCK: Final = threading.Lock()
 _FILTERS: Final = ("from", "to", "model", "provider", "key", "member", "customer")
+_KINDS: Final = {each: each.name.lower() for each in EntryKind}
 _COLUMNS: Final = (
     "time",
     "receipt",
@@ -57,17 +61,24 @@ _COLUMNS: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen, which would slow an export down
 class CallRow:
-    """A charge or a correction, with the names that its viewer may know."""
+    """A charge or a correction, with the names that its viewer may know.
+
+    `name` returns the name of a model or a meter.
+    """
 
     charge: Charge
-    row: SummaryRow
+    name: Callable[[bytes | None], str]
     model: str
     provider: str
     customer: str
     key: str
     has_customer_page: bool
+
+    @property
+    def row(self) -> SummaryRow:
+        return ChargeSummary({Group(self.charge.unit): self.charge.total}, self.name).total()
 
     @property
     def is_correction(self) -> bool:
@@ -125,17 +136,18 @@ def check_exportable(console: ConsoleContext, visit: PageRequest, selection: Sel
 
 
 def build_call_rows(
-    console: ConsoleContext, viewer: Viewer, charges: list[Charge]
+    console: ConsoleContext, viewer: Viewer, charges: list[Charge], *, has_links: bool = True
 ) -> list[CallRow]:
-    name = console.names(each for x in charges for each in (x.model, *x.total.used))
+    name = cache(console.names({each for x in charges for each in (x.model, *x.total.used)}))
     customers = console.customer_names(viewer, {each.customer for each in charges})
     providers: dict[bytes, str] = {x: each.name for x, each in console.providers().items()}
     keys = console.key_names(viewer, customers, {each.end_user for each in charges})
-    with_page = console.lookup.customer_names(customers) if viewer.role is Role.SELLER else {}
+    links_customers = has_links and viewer.role is Role.SELLER
+    with_page = console.lookup.customer_names(customers) if links_customers else {}
     return [
         CallRow(
             each,
-            ChargeSummary({Group(each.unit): each.total}, name).total(),
+            name,
             name(each.model),
             providers[each.provider],
             customers[each.customer],
@@ -254,26 +266,30 @@ def _csv(
     yield f"\N{BYTE ORDER MARK}{','.join(_COLUMNS)}\r\n"  # Excel needs the mark for UTF-8
     while found:
         page = io.StringIO()
-        csv.writer(page).writerows(
-            _csv_cells(console, visit, each) for each in build_call_rows(console, visit.who, found)
-        )
+        lines = build_call_rows(console, visit.who, found, has_links=False)
+        csv.writer(page).writerows(_csv_rows(console, visit, lines))
         yield page.getvalue()
         found = _export_page(console, selection, found[-1].sequence)
 
 
-def _csv_cells(console: ConsoleContext, visit: PageRequest, line: CallRow) -> tuple[object, ...]:
-    charge, row = line.charge, line.row
-    names = line.key, line.customer, charge.customer.hex(), line.provider, line.model
-    return (
-        in_zone(charge.timestamp_ns, visit.site.zone).isoformat(),
-        charge.sequence,
-        charge.kind.name.lower(),
-        charge.cited or "",
-        *map(for_csv, names),
-        row.input,
-        row.output,
-        "yes" if charge.total.estimates else "no",
-        decimal(row.net, console.exponent),
-        for_csv(console.settings.unit),
-        row.net,
-    )
+def _csv_rows(
+    console: ConsoleContext, visit: PageRequest, lines: Iterable[CallRow]
+) -> Iterator[tuple[object, ...]]:
+    escaped, unit = cache(for_csv), for_csv(console.settings.unit)  # most names repeat
+    time_of = cache(lambda second: in_zone(second * NS_PER_S, visit.site.zone).isoformat())
+    for line in lines:
+        charge, total = line.charge, line.charge.total
+        names = line.key, line.customer, charge.customer.hex(), line.provider, line.model
+        net = total.charged - total.given_back
+        yield (
+            time_of(charge.timestamp_ns // NS_PER_S),
+            charge.sequence,
+            _KINDS[charge.kind],
+            charge.cited or "",
+            *map(escaped, names),
+            *count_tokens(total, line.name),
+            "yes" if total.estimates else "no",
+            decimal(net, console.exponent),
+            unit,
+            net,
+        )

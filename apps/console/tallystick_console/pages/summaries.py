@@ -27,6 +27,7 @@ from tallystick_console.web.site import PageRequest, Period, Viewer
 
 # Sums need these dimensions to tell what grants have paid.
 BY_PAYER: Final = (Dimension.CUSTOMER, Dimension.COUNTERPARTY)
+_GROUPS: Final = {label: meter.group for label, meter in BY_LABEL.items()}
 _K = TypeVar("_K", bound=Hashable)
 _CHART_TOP, _CHART_HEIGHT = 4, 86  # in percent; the labels of the days are below
 _MONTH_DAYS_PER_LABEL: Final = 5
@@ -74,11 +75,9 @@ class ChargeSummary:
         for group, total in sums:
             row.charges += total.charges
             routed[group.provider] += total.charged - total.given_back
-            for meter, count in total.used.items():
-                # A meter that is not a standard one counts as neither input nor output.
-                known = BY_LABEL.get(self.name(meter))
-                row.input += count if known and known.group is MeterGroup.INPUT_TOKENS else 0
-                row.output += count if known and known.group is MeterGroup.OUTPUT_TOKENS else 0
+            input_count, output_count = count_tokens(total, self.name)
+            row.input += input_count
+            row.output += output_count
         # The hub rounds each provider's total once.
         row.commission = sum(
             rounded(amount * self.rates.get(provider, 0)) for provider, amount in routed.items()
@@ -101,6 +100,18 @@ class ChargeSummary:
     def without_commission(self, hub: bytes) -> "ChargeSummary":
         """The commission that a hub collects is part of its providers' sales, and not a call."""
         return self.where(lambda x: x.provider != hub or self.name(x.model) != FEE_MODEL)
+
+
+def count_tokens(total: Sum, name: Callable[[bytes | None], str]) -> tuple[int, int]:
+    """Returns the input and the output tokens. A meter that is not a standard one is neither."""
+    input_count = output_count = 0
+    for meter, count in total.used.items():
+        group = _GROUPS.get(name(meter))
+        if group is MeterGroup.INPUT_TOKENS:
+            input_count += count
+        elif group is MeterGroup.OUTPUT_TOKENS:
+            output_count += count
+    return input_count, output_count
 
 
 def summarize(console: ConsoleContext, sums: Mapping[Group, Sum]) -> ChargeSummary:
