@@ -222,8 +222,8 @@ def test_a_statement_has_a_line_for_each_price_of_a_day(shop):
     lines = table(page, "Usage")
     assert [line[:3] for line in lines] == [
         ["m-small · input", f"{PROMPT_TOKENS * len(costs):,}", "1.00"],
-        ["m-small · output · changing", f"{5 * (len(costs) - 1):,}", "2.00"],
-        ["m-small · output · changing", "5", "3.00"],
+        ["m-small · output", f"{5 * (len(costs) - 1):,}", "2.00"],
+        ["m-small · output", "5", "3.00"],
     ]
     assert sum(steps(line[3]) for line in lines) == steps(tile(page, "Total")) == sum(costs)
 
