@@ -20,13 +20,15 @@ from tallystick_cli.support.price_tables import format_rate
 from tallystick_cli.support.report_period import resolve_name_ids
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, HoldId, NameId, TimestampNs
-from tallystick_ledger.limits import PRICE_UNITS
+from tallystick_ledger.limits import PRICE_UNITS, RECORD_BYTES
 from tallystick_ledger.records import Capture, Kind, Meter, Raw, Record, Reserve, ServedUsage
+from tallystick_ledger.records.pricing_terms import TERMS_CONTS
 from tallystick_ledger.records.quote import SignedQuote
 from tallystick_ledger.state_rows import QuoteRow
 
 _LAST = 1 << 16  # sorts after all numbered meters
 _MAX_SEARCHED_RECORDS = 20_000  # keeps commands fast on a busy account
+_TERMS_BYTES = TERMS_CONTS * RECORD_BYTES
 _Charge = Capture | Meter
 
 
@@ -67,7 +69,6 @@ class Bills:
         holds no longer in the ledger's state.
         """
         records = [(entry, readable_record(entry)) for entry in entries if entry.ok]
-        self.load_terms(record for _, record in records)
         missing = {
             record.hold: entry.timestamp_ns
             for entry, record in records
@@ -75,8 +76,11 @@ class Bills:
         }
         if not missing:
             return
-        unknown, until_ns = set[bytes](missing), max(missing.values()) + 1
+        unknown = set[bytes](missing)
         self._search(sorted(entries, key=lambda each: -each.sequence), unknown)
+        self.load_terms(x for _, x in records if isinstance(x, Capture) and x.hold in unknown)
+        unknown.difference_update(each for each in missing if each in self._holds)
+        until_ns = max(missing[each] for each in missing.keys() & unknown or missing) + 1
         for kind in (Kind.RESERVE, Kind.METER):  # a METER may have been a quote's first use
             if unknown:
                 wanted = HistoryFilter((kind,), Outcome.EXECUTED, until_ns=until_ns)
@@ -90,6 +94,9 @@ class Bills:
     def _search(self, entries: Iterable[HistoryRecord], missing: set[bytes]) -> None:
         """Reads back in time until it has the `missing` holds' terms, and their pruned quotes."""
         for entry in entries:
+            has_only_terms = entry.kind is Kind.RESERVE and len(entry.conts) <= _TERMS_BYTES
+            if has_only_terms and entry.made not in missing:
+                continue  # decoding is slow
             record = readable_record(entry) if entry.ok else None
             if isinstance(record, Reserve) and record.terms and entry.made in missing:
                 terms = record.terms

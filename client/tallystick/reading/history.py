@@ -167,7 +167,7 @@ class HistoryRecord:
         return self.made == object_id(ledger_id, principal, self.envelope_id, index)
 
 
-@lru_cache(MAX_PAGE_RECORDS)  # callers pass over a page several times
+@lru_cache(2 * MAX_PAGE_RECORDS)  # callers pass over a page and its holds several times
 def _decode_record(data: bytes, conts: bytes) -> Record | Raw:
     return decode(data + conts) if conts else decode_head(data)
 

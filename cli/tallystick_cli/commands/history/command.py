@@ -21,6 +21,7 @@ from tallystick.reading.posting import OF_RECORDS, is_split
 from tallystick.texts.timestamps import format_instant
 from tallystick_cli.commands.history.reference_search import OPENING, ReferenceSearch
 from tallystick_cli.support.charge_descriptions import Bills
+from tallystick_cli.support.collector import without_gc
 from tallystick_cli.support.formatting import listed
 from tallystick_cli.support.options import Options
 from tallystick_cli.support.output import Table, print_json
@@ -149,10 +150,11 @@ def history(
         has_more = len(records) > limit
         records = records[:limit]
         summary = listed(len(records), "record", has_more=has_more, oldest=oldest)
-        if options.as_json:
-            print_json({"records": [*map(entry_data, records)], "more": has_more})
-        else:
-            options.report({}, summary, table=writer.table(records))
+        with without_gc():
+            if options.as_json:
+                print_json({"records": [*map(entry_data, records)], "more": has_more})
+            else:
+                options.report({}, summary, table=writer.table(records))
 
 
 def _search(reference: str | None, tag: str | None) -> ReferenceSearch | None:
