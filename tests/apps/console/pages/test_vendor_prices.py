@@ -60,7 +60,7 @@ def saved(shop, model):
 def test_a_new_model_is_sold_below_cost_only_after_a_warning(shop, seller, vendor):
     form = seller.post("/servers/choose", server=vendor.url, model=CLAUDE)
     assert "Enter a markup" in send(seller, form).text
-    for markup in ("-5", "1e3", "NaN", "1,5", "9" * 99):
+    for markup in ("-5", "1e3", "NaN", "1,500", "9" * 99):
         assert "Invalid markup" in send(seller, form, markup).text
     warned = send(seller, form, "10 %", cache_write_1h="5")
     assert "Cache write (1 hour) 5 < 6" in text(warned.text)
