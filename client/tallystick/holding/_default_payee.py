@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -13,12 +14,12 @@ from tallystick.base.connection import Connection
 from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.transport.retry import TimeLeft
-from tallystick_ledger.ids import AccountId
+from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.state_rows import AccountRow
 
 
 class DefaultPayee:
-    """Caches which accounts belong to the default signer."""
+    """Caches which accounts belong to the client's signers."""
 
     def __init__(
         self,
@@ -27,35 +28,51 @@ class DefaultPayee:
     ) -> None:
         self._read_account = read_account
         self._connection = connection
-        self._is_own = FIFOCache[AccountId, bool](limits.MAX_PAYEE_ACCOUNTS)
+        self._is_own = FIFOCache[tuple[PrincipalId, AccountId], bool](limits.MAX_PAYEE_ACCOUNTS)
         self._denied_until_s = -math.inf  # in event loop time
+
+    @property
+    def _default(self) -> Signer | None:
+        try:
+            return self._connection.signers.default
+        except ConfigurationError:
+            return None
 
     async def find(self, payer: Signer | None, account: AccountId, time: TimeLeft) -> Signer | None:
         """Returns the default signer if another principal places this hold for it."""
-        try:
-            default = self._connection.signers.default
-        except ConfigurationError:
+        default = self._default
+        if default is None or not isinstance(payer, Signer) or payer.principal == default.principal:
             return None
-        if not isinstance(payer, Signer) or payer.principal == default.principal:
-            return None
-        return default if await self._owns(default, account, time) else None
-
-    async def _owns(self, signer: Signer, account: AccountId, time: TimeLeft) -> bool:
-        if account in self._is_own:
-            return self._is_own[account]
         now_s = asyncio.get_running_loop().time()
-        if now_s < self._denied_until_s:
-            return False
+        if now_s < self._denied_until_s and (default.principal, account) not in self._is_own:
+            return None
         timeout_s = limits.QUOTAS_DEADLINE_S
         if time.left_s is not None:
             timeout_s = min(timeout_s, time.left_s / 2)
-        read = partial(self._read_account, account, signer=signer, deadline_s=timeout_s)
         try:
-            row = await self._connection.shared_read(("account", account), read, signer, timeout_s)
+            return default if await self._owns(default, account, timeout_s) else None
         except AccessDenied:
             self._denied_until_s = now_s + limits.QUOTAS_UNREADABLE_S
-            return False
-        except TallystickError:  # placing the hold reports an outage
-            return False
-        self._is_own[account] = row is not None and row.owner == signer.principal
-        return self._is_own[account]
+        except TallystickError:
+            pass  # placing the hold reports an outage
+        return None
+
+    async def to_capture(self, placer: Signer | None, account: AccountId) -> Signer | None:
+        """Returns the default signer, or else the one that placed a hold, if it owns `account`.
+
+        Raises:
+            ConnectionFailed: The account's owner is unknown, so nobody may capture the hold.
+        """
+        for signer in (self._default, placer):
+            with suppress(AccessDenied):
+                if isinstance(signer, Signer) and await self._owns(signer, account, None):
+                    return signer
+        return None
+
+    async def _owns(self, signer: Signer, account: AccountId, timeout_s: float | None) -> bool:
+        key = signer.principal, account
+        if key not in self._is_own:
+            read = partial(self._read_account, account, signer=signer, deadline_s=timeout_s)
+            row = await self._connection.shared_read(("account", account), read, signer, timeout_s)
+            self._is_own[key] = row is not None and row.owner == signer.principal
+        return self._is_own[key]

@@ -30,6 +30,7 @@ from tallystick.errors import (
     HoldRefused,
     InvalidArgument,
     LookupFailed,
+    TallystickError,
 )
 from tallystick.errors._combined import combine
 from tallystick.holding._captures import CaptureQueue
@@ -62,6 +63,7 @@ from tallystick_ledger.records import (
 
 # Asks the payer to extend a hold; the payer may refuse, or add less.
 AskPayer: TypeAlias = Callable[[HoldId, int], Awaitable[None]]
+_FindPayee: TypeAlias = Callable[[], Awaitable[Signer | None]]
 _REPORTED: Final = CaptureSource.PROVIDER_REPORTED
 _LOG: Final = logging.getLogger("tallystick")
 
@@ -137,6 +139,8 @@ class Hold:
         self._connection = client._connection  # noqa: SLF001 - its own part
         self._payer = payer
         self._payee = payee
+        self._find_payee: _FindPayee | None = None  # until it has answered
+        self._is_observed = False
         self._extender = Extender(self._connection, record.maximum)
         self._is_cut = False
         self._renewer: HoldRenewer | None = None  # once it tracks this hold
@@ -152,6 +156,10 @@ class Hold:
         may reach.
         """
         self._extender.sizing, self._extender.ceiling = sizing, ceiling
+
+    def paid_to(self, find_payee: _FindPayee) -> None:
+        """Sets how to find the payee's key among the client's own, once usage is observed."""
+        self._find_payee = find_payee
 
     def captured_before(self, amount: int) -> None:
         """Records the amount that was captured before this object was created."""
@@ -362,6 +370,20 @@ class Hold:
         if self._payee is not None:
             self._renewer = hold_state(self._connection).renewer
             self._renewer.record_use(self)
+        elif self._find_payee is not None and not self._is_observed:
+            self._connection.background_tasks.start(self._take_own_key_early(), charging(self.id))
+        self._is_observed = True
+
+    async def _take_own_key_early(self) -> None:
+        """Starts the periodic captures of a hold whose payee turns out to be this client."""
+        with suppress(TallystickError):  # `end` asks again
+            await self._take_own_key()
+        if self._payee is not None and self.is_open:
+            self._begin_observing(_REPORTED)
+
+    async def _take_own_key(self) -> None:
+        if self._find_payee is not None:
+            self._payee, self._find_payee = await self._find_payee(), None
 
     async def _read_prices(self, terms: CardTerms) -> ModelPrices:
         if prices := self._holds._prices.get((terms.priced_by, terms.model)):  # noqa: SLF001
@@ -520,10 +542,15 @@ class Hold:
         """
         if is_complete and not self._is_cut and self._meter.observed:
             self._extender.record_cost(self, self._meter.observed)
-        if self._payee is not None and self._record.destination is None:
-            await self._finish(self._payee)
-        elif self._renewer is not None:
-            self._renewer.forget(self)
+        try:
+            if self._find_payee is not None and self._is_observed and self.is_open:
+                await self._take_own_key()
+        finally:
+            payee = self._payee if self._record.destination is None else None
+            if payee is None and self._renewer is not None:
+                self._renewer.forget(self)
+        if payee is not None:
+            await self._finish(payee)
         return self._captures.receipt
 
     def _charger(self, payee: Signer) -> Charger:

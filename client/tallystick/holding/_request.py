@@ -13,6 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tallystick.base.connection import Connection
 from tallystick.base.repeated_requests import compared, first_result, has_ended
@@ -140,6 +141,8 @@ class HoldRequest:
     def _wrap(self, hold_id: HoldId, receipt: Receipt) -> Hold:
         hold = Hold(self.holds, hold_id, self.record, receipt, payer=self.signer, payee=self.payee)
         hold.sized_by(self.sizing, self.maximum)
+        if self.payee is None:
+            hold.paid_to(partial(self.default_payee.to_capture, self.signer, hold.payee_account))
         return hold
 
     async def _is_key_used(self, time: TimeLeft) -> bool:

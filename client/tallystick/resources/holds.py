@@ -129,7 +129,7 @@ class Holds(Resource):
 
         With an `AsyncClient`, await the result to get a `Hold`. Or use it in `with` (`async with`),
         which captures the observed usage and releases the rest on exit, even after an error or
-        cancellation. Without `payee`, the rest is returned when the hold expires.
+        cancellation. Without the payee's key, the rest is returned when the hold expires.
 
         Args:
             payer_account: The account to debit: the signer's, or the mandate's.
@@ -141,7 +141,8 @@ class Holds(Resource):
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
             replay: Whether the same request returns the first hold while it is open.
             sizing: A `Sizing` that starts below `maximum` and grows. Default: reserve all of it.
-            payee: The payee's signer, for captures and the release, if this process has it.
+            payee: The payee's signer, for captures and the release. Default: once usage is
+                observed, the client's signer or `signer`, if it owns `payee_account`.
             terms: The rate card, model, tiers and regions that price the hold. With a quote, use
                 `quote.terms(model)`. None creates a flat hold, where the payee states amounts.
             quote: The quote that `terms` refers to. The ledger needs it on first use.

@@ -280,9 +280,12 @@ async def test_a_child_process_ends_only_a_hold_that_it_has_adopted(reserve):
         assert not hold.is_open
 
 
-async def test_a_block_captures_nothing_without_a_payee_or_for_a_destination(reserve, wait, money):
+async def test_a_block_captures_nothing_without_a_payee_or_for_a_destination(
+    market, card, reserve, wait, money
+):
     destination = ts.Destination.of(b"l" * 32, b"a" * 16, 1)
-    async with reserve(payee=None) as hold, reserve(terms=None, destination=destination) as other:
+    as_payer = market.client.holds.reserve(*market.accounts, 1_000, terms=card.terms("m-small"))
+    async with as_payer as hold, reserve(terms=None, destination=destination) as other:
         await hold.observe_usage("output=3", **ESTIMATE)
         await raised(ts.InvalidArgument, other.observe(1))
         await wait(31)
