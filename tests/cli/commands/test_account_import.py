@@ -26,6 +26,7 @@ SAME_CUSTOMERS = [
     'Name,ID,Balance (USD)\n"Bond, J.",007,"1,200.50"\nB,beta,(5.15)\nN,nil,0\n',
     "Prepaid credit, January\nid\tbalance_usd\n007\t1200.5\nbeta\t\N{MINUS SIGN}5.15\nnil\t-0\n",
     "id,currency,opening balance\n007,USD,1200.50\nbeta,usd,5.15-\nnil,USD,0\nTotal,,1195.35\n",
+    FILE + "Subtotal,1195.35\n",
     "id,balance\n007,1200.50 USD\nbeta,USD -5.15\nid,balance\nnil,0\n",
 ]
 # The line that each file is refused for. 0 stands for the whole file.
@@ -50,6 +51,10 @@ REFUSED = {
     "id,balance\n1.23457E+11,1\n": 2,
     "id,balance\n#007,1\n": 2,
     "id,balance\n007,1\nbeta,2\n,4\n": 4,
+    "id,balance\nsum,1\n007,1\n": 2,
+    "id,balance\n007,1\nsum,1\nTotal,1\n": 3,
+    "id,balance\n007,1\nSubtotal,1\nbeta,5\n": 3,
+    "id,balance\n007,1\nbeta,2\nOverall,3\n": 4,
     'id,balance,name\n007,1,"Bond\nbeta,2,B"\n': 3,
 }
 
@@ -170,13 +175,29 @@ def test_a_concurrent_import_funds_nobody_twice(cloud, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "row", ["007,1200.51", "beta,5.15", "nil,1", "7,1200.50", "Beta,-5.15", "NIL,0", "deep,-10.01"]
+    "row",
+    [
+        "007,1200.51",
+        "beta,5.15",
+        "nil,1",
+        "7,1200.50",
+        "7.0,1200.50",
+        "Beta,-5.15",
+        "NIL,0",
+        "deep,-10.01",
+    ],
 )
 def test_a_row_that_contradicts_an_import_stops_the_whole_file(cloud, row):
     cloud.load()
     ran = cloud.load(f"id,balance\nnew,1\n{row}\n")
     assert (ran.exit_code, cloud.cents) == (2, CENTS)
     assert "Line 3" in ran.err
+
+
+def test_two_equal_balances_are_two_customers_but_a_total_is_announced(cloud):
+    assert cloud.load("id,balance\nann,1\nbob,1\n").exit_code == 0
+    assert "Line 4" in cloud.load("id,balance\nann,1\nbob,1\nsum,2\n").err
+    assert cloud.cents == {"ann": 100, "bob": 100}
 
 
 def test_similar_ids_in_one_file_are_two_customers(cloud):

@@ -45,6 +45,8 @@ def import_file(options: ConfirmedOptions, path: Path, unit: str, overdraft: str
         limit = opened.parse_in_unit([overdraft], unit_id, "The accounts hold").steps
         file = read_customers(path, measure)
         require_valid(path, file.problems, NOTHING_IMPORTED)
+        if file.total_line and not options.as_json:
+            typer.echo(f"Line {file.total_line} is read as the total, not as a customer.", err=True)
         with account_journal(opened) as journal:
             recover(opened, journal)
             earlier = find_imported(opened, unit_id, file)

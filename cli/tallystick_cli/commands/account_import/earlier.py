@@ -111,7 +111,7 @@ def _name_problem(
 
 def _plain(customer: str) -> str:
     """Returns an ID without what typing or a spreadsheet easily changes."""
-    return customer.lower().lstrip("0")
+    return customer.lower().removesuffix(".0").lstrip("0")
 
 
 def _others_by_spelling(
@@ -130,6 +130,7 @@ def _resemblance(row: CustomerRow, others: Mapping[str, str]) -> str:
     if other is None:
         return ""
     return (
-        f"The customer {quote(other)} exists, and its ID differs from {quote(row.id)} only by case "
-        "or leading zeros. Restore the ID. If these are two customers, list both in the file."
+        f"The customer {quote(other)} exists, and its ID differs from {quote(row.id)} only by "
+        "case, leading zeros or .0. Restore the ID. If these are two customers, list both in the "
+        "file."
     )

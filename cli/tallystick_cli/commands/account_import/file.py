@@ -34,6 +34,9 @@ _HEADINGS: Final = Headings(
 )
 # A minus sign before or after the number, or an accountant's parentheses.
 _DEBT: Final = re.compile(r"((?:[A-Z]+ )?)[-\N{MINUS SIGN}] ?(.+)|(.+)-|\((.+)\)((?: [A-Z]+)?)")
+_SUB: Final = re.compile("^sub-?(?=total)", re.IGNORECASE)
+# Two equal balances are more likely two customers than one customer and a total.
+_FEWEST_ADDENDS: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +51,14 @@ class CustomerRow:
 
 @dataclass(slots=True)
 class CustomerFile:
-    """The rows that could be read, and by line number why nothing may be imported."""
+    """The rows that could be read, and by line number why nothing may be imported.
+
+    `total_line` is the line that was read as the total of the others, or 0.
+    """
 
     rows: list[CustomerRow] = field(default_factory=list)
     problems: dict[int, str] = field(default_factory=dict)
+    total_line: int = 0
 
 
 def read_customers(path: Path, unit: FileUnit) -> CustomerFile:
@@ -127,14 +134,26 @@ class _RowReader:
                     file.rows.append(self._customer(row))
             except InvalidArgument as error:
                 file.problems[line] = problem_of(error)
-        total = sum(row.balance for row in file.rows)
-        file.problems = file.problems or {
-            line: f"It has no customer's ID, and {self._unit.format(amount)} is not the total of "
-            f"{self._unit.format(total)}. Complete the row, or delete it."
-            for line, amount in totals.items()
-            if amount != total
-        }
+        file.problems = file.problems or self._check_totals(file.rows, totals)
+        file.total_line = max(totals, default=0)
         return file
+
+    def _check_totals(self, rows: Sequence[CustomerRow], totals: dict[int, int]) -> dict[int, str]:
+        """Finds the customers that may be a total, and the totals that may be a customer."""
+        total, problems = sum(row.balance for row in rows), {}
+        for line, amount in totals.items():
+            if amount != total or line != self._rows[-1][0]:
+                problems[line] = (
+                    "Its ID is empty or names a total, but only the last row may be the total, of "
+                    f"{self._unit.format(total)}. Delete the row, or give the customer another ID."
+                )
+        balances = [row.balance for row in rows if row.balance]
+        if not totals and len(balances) > _FEWEST_ADDENDS and 2 * rows[-1].balance == total != 0:
+            problems[rows[-1].line] = (
+                "Its balance is the sum of all others. If it is a total, delete the row. If it is "
+                "a customer, move it up."
+            )
+        return problems
 
     def _looks_like_row(self, line: str) -> bool:
         cells = line.replace('"', "").split(self._delimiter)
@@ -142,7 +161,8 @@ class _RowReader:
         return has_id and _is_number(cell_at(cells, self._balance.index))
 
     def _is_total(self, row: int) -> bool:
-        return bool(TOTAL.fullmatch(self._id.cells[row]) and self._balance.cells[row])
+        label = _SUB.sub("", self._id.cells[row])
+        return bool(TOTAL.fullmatch(label) and self._balance.cells[row])
 
     def _customer(self, row: int) -> CustomerRow:
         (line, cells), customer = self._rows[row], self._id.cells[row]
