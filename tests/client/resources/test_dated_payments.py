@@ -63,6 +63,14 @@ async def seller(market):
     return await Seller().open(market)
 
 
+async def test_a_key_that_has_paid_at_one_card_is_no_repeat_at_another(seller):
+    await seller.meter(card=seller.card, idempotency_key="job")
+    other = await seller.shop.publish([seller.shop.line("m-small", "input", 3_000_000)])
+    with pytest.raises(ts.ReferenceConflict):
+        await seller.meter(card=other, idempotency_key="job", replay=True)
+    assert seller.earned == 200
+
+
 async def test_usage_costs_what_it_did_at_its_time(market, seller):
     used_ns = market.cluster.clock()
     await seller.raise_prices()

@@ -217,6 +217,14 @@ async def test_a_failed_lookup_decides_nothing(cloud, monkeypatch):
     assert [row.error and row.error.retryable for row in rows] == [True, True, None]
 
 
+async def test_an_envelope_never_exceeds_its_limit(cloud, monkeypatch):
+    monkeypatch.setattr("tallystick.resources._usage_rows.MAX_RECORDS", 10)
+    events = [cloud.hour(f"e{number}") for number in range(5)]  # of three records each
+    result = await cloud.client.payments.meter_many(events, cloud.revenue)
+    assert [receipt.record_count for receipt in result] == [9, 6]
+    assert cloud.earned == 5 * 317 * CENT
+
+
 @pytest.mark.thorough
 async def test_rows_keep_their_order_across_envelopes_and_nothing_of_them_stays(cloud):
     def events(batch):
