@@ -55,7 +55,7 @@ def test_the_page_is_short_and_shows_the_files():
 def test_the_guide_leads_from_a_file_of_customers_to_their_bills(sh):
     assert "3 customers, 114.85 USD" in sh(SET_UP)
     assert "3.17 USD for 3,600" in sh(PUBLISH)
-    charge, top_up, ticket, bills = LATER
+    charge, top_up, ticket, refund, bills = LATER
     assert re.findall("Stop the jobs of (.*)", sh(charge)) == ["bob.usd", "carol.usd"]
     assert [json.loads(Path(f"{x}.jsonl").read_text())["id"] for x in ("retry", "failed")] == [
         "e4",
@@ -64,19 +64,18 @@ def test_the_guide_leads_from_a_file_of_customers_to_their_bills(sh):
     sh(top_up)
     expected = [11_583 * CENT, -1_149 * CENT, 3_660 * CENT]
     assert balances("ann.usd", "bob.usd", "carol.usd") == expected
-    numbers = re.findall(r"(?m)^(\d+)\t.* for h100", listed := sh(ticket))
-    assert "2 records" in listed
+    assert "2 records" in sh(ticket)
     assert "you sold 73.91 USD" in sh(bills)
     assert "gpu_second" in Path("bills/invoice.csv").read_text()
 
-    sh(f"tallystick refund {numbers[0]} --call\n" * 2 + "python worker.py < events.jsonl")
-    assert balances("ann.usd") == [119 * USD]
+    sh(refund * 2 + "python worker.py < events.jsonl")
+    assert balances("ann.usd") == [120 * USD]
     sh("python sums.py < events.jsonl\n" * 2)  # the page warns that this charges them again
-    assert balances("ann.usd") == [11_483 * CENT]
+    assert balances("ann.usd") == [11_583 * CENT]
     readme = (DOCS / "../README.md").read_text(encoding="utf-8")
     Path("readme.py").write_text(next(x for kind, x in FENCE.findall(readme) if kind == "python"))
     first, second = sh("python readme.py").splitlines()
-    assert (first, balances("ann.usd")) == (second, [11_166 * CENT])
+    assert (first, balances("ann.usd")) == (second, [11_266 * CENT])
 
 
 # By model: the meter, a step of it, and that step's price in cents before and after the change.
