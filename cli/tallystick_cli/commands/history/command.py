@@ -95,7 +95,9 @@ def history(
     since: Annotated[
         str,
         typer.Option(
-            metavar="DATE", help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00."
+            metavar="DATE",
+            help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00. A record's own "
+            "time counts, not its time of use.",
         ),
     ] = "",
     until: Annotated[
