@@ -104,6 +104,7 @@ nav:
       - tested.md
       - reference/settings.md
       - reference/errors.md
+      - reference/call-endings.md
       - reference/metrics.md
       - reference/recovery.md
       - reference/python-client.md
