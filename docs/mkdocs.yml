@@ -115,6 +115,7 @@ nav:
       - reference/grpc.md
       - reference/public-api.md
       - reference/glossary.md
+      - reference/long-calls.md
       - Changelog: repository/CHANGELOG.md
   - Internals:
       - architecture.md
