@@ -202,8 +202,8 @@ class ArchiveSettings(_ConfigSection):
         url: The archive: `s3://BUCKET/PREFIX`, or a directory, relative to the node's. The node
             needs only read access, with the usual `AWS_*` variables for S3.
         keep_days: The days of log to keep before the oldest snapshot from which the node replays.
-            Below 97, corrections of older payments need the archive, and no node can return to
-            release 0.9.0. Raising the number does not bring deleted log back.
+            Below 97, corrections of older payments need the archive. Raising the number does not
+            bring deleted log back.
         poll_s: The pause between two checks of the archive for new epochs.
     """
 

@@ -84,6 +84,6 @@ def _list_report(known: RemoteAddressBook) -> Report:
     ]
     return Report(
         {"introductions": [_introduction_json(each) | {"name": name} for name, each in both]},
-        f"{counted(len(payees), 'payee')} on other ledgers, {counted(len(agents), 'agent')}.",
+        f"{counted(len(payees), 'payee')} on other ledgers, {counted(len(agents), 'relayer')}.",
         table=Table(("name", "unit", "where", "fingerprint"), rows),
     )

@@ -52,8 +52,8 @@ class ReferenceUsed(AlreadyExists, codes="REFERENCE_USED"):
     """The idempotency key was already used, so this call paid nothing.
 
     Attributes:
-        original: The lookup of the record that used the key. None if the lookup failed, as with
-            nodes of release 0.5, or if the error comes from `Receipt.error`.
+        original: The lookup of the record that used the key. None if the lookup failed, or if the
+            error comes from `Receipt.error`.
         same_request: Whether that record has the same kind, accounts, amount and terms, or None if
             that is unknown.
     """

@@ -204,7 +204,6 @@ class Payments(Resource):
 
         Raises:
             InvalidArgument: The key is invalid, or records of this kind have no key.
-            ProtocolError: The nodes run release 0.5 or older.
             AccessDenied, ConnectionFailed: The read failed.
         """
         (found,) = await self.find_many(

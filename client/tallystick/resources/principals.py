@@ -171,7 +171,6 @@ class Principals(Resource):
 
         Raises:
             ConnectionFailed, AccessDenied: The read failed.
-            ProtocolError: The node's release does not report quotas.
         """
         owner = self._connection.principal_id(principal, signer)
         key, deadline_s = self._connection.read_context(signer, deadline_s, owner)

@@ -156,7 +156,7 @@ def test_a_missing_card_is_blamed_on_its_real_cause(do, run):
         line = f"meter {accounts} --model {model} --usage input=1 --json"
         return run(*line.split()).json["error"]["advice"]
 
-    assert "takes effect at 20" in advice("till bob.usd", "code")
+    assert "applies from 20" in advice("till bob.usd", "code")
     assert "only in another unit" in advice("alice.eur bob.eur", "code")
     misspelt = advice("till bob.usd", "Code")
     assert ("did you mean code?" in misspelt, "effect" in misspelt) == (True, False)

@@ -144,7 +144,7 @@ def test_relayer_must_be_on_the_local_ledger_and_payee_on_another(home: Path) ->
     assert "a different URL" in introduce(
         home, made(HERE, url=f"{URL}:1"), "--as", "shop", exit_code=2
     )
-    assert "0 payees on other ledgers, 1 agent." in tallystick("introduce", "-p", home)
+    assert "0 payees on other ledgers, 1 relayer." in tallystick("introduce", "-p", home)
     (home / "introductions/shop.json").write_text("{}")
     with pytest.raises(ConfigurationError, match=r"shop\.json is corrupt"):
         RemoteAddressBook(home).relayers()

@@ -4,8 +4,8 @@
 
 1. It reads the payer's funds from the ledger, if they matter and what it knows is too old.
 2. It lowers an automatic cap to the call's share of the funds.
-3. If grants pay, it tries a hold with headroom, because they pay nothing of a later extension.
-   Failing that, it lowers an added cap to the funds.
+3. If grants pay, it tries a hold with headroom, because before rules version 5 they pay nothing
+   of a later extension. Failing that, it lowers an added cap to the funds.
 4. It places the hold. After each refusal it reads the funds again, and tries a lower added cap.
 
 | module | knows |
