@@ -215,6 +215,11 @@ def test_a_name_for_another_account_is_never_taken_over(cloud, row):
     assert load_book(Path()).account(name) == shop
 
 
+@pytest.mark.parametrize("overdraft", ["10", "10.00", "10 EUR", "1,000 USD"])
+def test_an_overdraft_needs_the_accounts_unit(cloud, overdraft):
+    assert (cloud.load(FILE, overdraft).exit_code, cloud.cents) == (2, {})
+
+
 def test_only_the_issuer_imports(cloud):
     assert cloud.load(FILE, "10 USD", "-k", "bob").exit_code == 2
     assert cloud.cents == {}

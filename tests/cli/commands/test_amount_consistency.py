@@ -361,6 +361,8 @@ FACTORS = {"card publish --rate"}
 CROSS_LEDGER = {"transfer --at-most"}
 # Needs a settled debt, so `test_wires.py` covers it.
 WIRES = {"netting received"}
+# Needs a file, so `test_account_import.py` covers it.
+IMPORTS = {"account import --overdraft"}
 
 
 def _amounts(command: Any, path: str) -> Iterator[str]:
@@ -378,4 +380,4 @@ def test_every_amount_parameter_has_a_test_case() -> None:
     # These pay no one, or have their tests in tests/apps/gateway or tests/cli/admin.
     ours = entries().keys() - {"demo", "bench", "backup", "gateway", "top-up", "shop"}
     there = {each for name in ours for each in _amounts(load(name), name)}
-    assert there - {"capture --cap"} == CASES.keys() | FACTORS | CROSS_LEDGER | WIRES
+    assert there - {"capture --cap"} == CASES.keys() | FACTORS | CROSS_LEDGER | WIRES | IMPORTS

@@ -7,6 +7,7 @@ import shutil
 import struct
 import tarfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -228,7 +229,12 @@ def test_outdated_hard_link_backup_fails_to_start(tmp_path: Path) -> None:
     live, links = tmp_path / "db", tmp_path / "links"
     store = new_store(live)
     append(store, [entry(1)])
-    shutil.copytree(live, links, copy_function=os.link)
+
+    def link(source, target):
+        with suppress(FileNotFoundError):  # RocksDB deletes obsolete files in the background
+            os.link(source, target)
+
+    shutil.copytree(live, links, copy_function=link)
     store.flush_memtables()
     append(store, [entry(2)])
     store.close()

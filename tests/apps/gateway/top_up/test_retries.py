@@ -177,7 +177,7 @@ async def test_a_debit_takes_at_most_the_balance_and_only_once(shop: TopUpShop):
     await shop.client.units.issue("USD", ann, 100, signer=shop.issuer)
     await shop.client.units.set_credit_limit("USD", ann, 1_000, signer=shop.issuer)
     for kind, debit_id, amount, taken in (
-        (RETURN, "a b", 1, None),
+        (RETURN, "a ", 1, None),
         (RETURN, "1", 101, None),
         (RETURN, "1", 30, 30),
         (RETURN, "1", None, 30),
