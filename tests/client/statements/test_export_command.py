@@ -68,7 +68,7 @@ def test_partial_day_export_does_not_replace_the_full_day_file(
     kept: Projection, account: AccountId, kind: Format, tmp_path: Path
 ) -> None:
     whole = parse_period("", "", "UTC")
-    count, _ = job(kept, account, whole, tmp_path).write(kind, "x", is_daily=False)
+    count, _ = job(kept, account, whole, tmp_path).write(kind, "x", None, iter, is_daily=False)
     assert count > 0
     before = {path.name: path.read_bytes() for path in tmp_path.glob("*.csv")}
     times = [each.timestamp_ns for each in kept.postings(account, whole.from_ns, whole.to_ns)]
@@ -76,10 +76,12 @@ def test_partial_day_export_does_not_replace_the_full_day_file(
     assert times[0] < middle < times[-1]
     for period in (Period(middle, LAST_NS, UTC), Period(0, middle, UTC)):
         with pytest.raises(InvalidArgument, match="outside this period"):
-            job(kept, account, period, tmp_path).write(kind, "x", is_daily=False)
+            job(kept, account, period, tmp_path).write(kind, "x", None, iter, is_daily=False)
     assert {path.name: path.read_bytes() for path in tmp_path.glob("*.csv")} == before
     # The same period, and whole days, are still replaced.
-    assert job(kept, account, whole, tmp_path).write(kind, "x", is_daily=False)[0] == count
+    assert (
+        job(kept, account, whole, tmp_path).write(kind, "x", None, iter, is_daily=False)[0] == count
+    )
     assert list(csv.DictReader(next(tmp_path.glob("*.csv")).open()))
 
 
