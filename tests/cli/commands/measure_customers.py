@@ -46,9 +46,8 @@ def charge(count):
                 UsageEvent(f"e{turn}-{n}", f"c{n}.usd", "h100", {"gpu_second": 3_600}, now_ns)
                 for n in range(count)
             )
-            assert not any(
-                row.error for row in client.payments.meter_many(events, "cloud.usd").rows
-            )
+            for row in client.payments.meter_many(events, "cloud.usd").rows:
+                assert row.error is None, row.error
 
 
 def measure(count):
@@ -75,7 +74,7 @@ def main(counts):
             try:
                 for line in SET_UP:
                     run(line)
-                time.sleep(61)  # the card's notice
+                time.sleep(75)  # the card's notice
                 measure(count)
             finally:
                 run("cluster down --dir ledger")
