@@ -57,7 +57,7 @@ def import_file(options: ConfirmedOptions, path: Path, unit: str, overdraft: str
             opened.book.save()  # a read-only address book must fail before the accounts exist
             if due:
                 _confirm(options, opened, due, measure)
-                _open_all(opened, journal, due, measure, limit)
+                _open_all(opened, journal, due, unit_id, measure, limit)
         accounts = [opened.book.accounts[row.name].id for row in file.rows]
         limits = [row.credit_limit for row in opened.client.accounts.get_many(accounts) if row]
     _report(options, file.rows, due, limits, measure)
@@ -106,10 +106,11 @@ def _open_all(
     opened: Session,
     journal: AccountJournal,
     due: Sequence[CustomerRow],
+    unit: UnitId,
     measure: FileUnit,
     limit: int,
 ) -> None:
-    unit, done = opened.book.unit(measure.symbol), 0
+    done = 0
     try:
         with progress("importing") as update:
             while rows := due[done : done + CUSTOMERS_PER_ENVELOPE]:
