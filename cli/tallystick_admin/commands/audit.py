@@ -40,6 +40,7 @@ from tallystick_admin.cross_ledger_audit.extract import Extract
 from tallystick_admin.cross_ledger_audit.reconcile import (
     Payment,
     ReconciledDirection,
+    Verdict,
     reconcile_direction,
 )
 from tallystick_cli.support.formatting import counted, moment
@@ -154,7 +155,7 @@ def audit_ledger(
     Files passed as options are matched to their ledger automatically.
 
     Exits with code 1 if a check fails. The error names the first invalid block, and a table lists
-    any faulty payments.
+    any faulty payments. Exits with code 4 if a capture cites a record beyond the other log.
     """
     files = (genesis or (), signed or (), members or (), restored or ())
     given = AuditInputs(*files, by_specification, from_epoch, resume)
@@ -173,6 +174,9 @@ def audit_ledger(
     print_crossings(reports, both.directions, as_json=as_json)
     if both.faults:
         raise typer.Exit(1)
+    # A relayer that has not paid can cite a record that no log will ever reach.
+    if any(each.with_verdict(Verdict.NOT_JUDGED) for each in both.directions):
+        raise typer.Exit(4)
 
 
 @dataclass(frozen=True, slots=True)

@@ -239,9 +239,10 @@ def test_payment_beyond_a_shorter_log_is_left_unjudged(story, run):
     assert found.with_verdict(Verdict.NOT_JUDGED) == [payments["later"]]
     found, payments = story.audited("honest", "later")
     assert [story.name(each.hold) for each in found.without_hold] == ["later"]
-    for logs in (("a-later.log", "b-honest.log"), ("a-honest.log", "b-later.log")):
+    # Only a capture without its transfer can have cost a payer money.
+    for *logs, code in (("a-later.log", "b-honest.log", 4), ("a-honest.log", "b-later.log", 0)):
         ran = run("audit", *logs, *BOTH)
-        assert (ran.exit_code, story.trips["later"].hold.hex() in ran.out) == (0, True)
+        assert (ran.exit_code, story.trips["later"].hold.hex() in ran.out) == (code, True)
         assert ran.out.endswith("1 record beyond the other log; audit later logs.\n")
 
 
