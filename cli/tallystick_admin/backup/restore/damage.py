@@ -65,7 +65,7 @@ def unknown_agreement_error(surveyed: Survey) -> CommandFailed:
     return CommandFailed(
         f"{surveyed.backup.storage} does not say whether the nodes have agreed to keep fewer than "
         f"{CORRECTABLE_LOG_DAYS} days of log, because its original {SIGNED_FILE} is lost.",
-        advice="If all nodes that take part run 0.10.0 or later, add --short-logs. Otherwise set "
+        advice="To copy only `keep_days`, add --short-logs. Otherwise set "
         f"`keep_days` to {CORRECTABLE_LOG_DAYS} in {CONFIG_FILE}, which copies that many days.",
     )
 

@@ -14,6 +14,7 @@ from tallystick.building.references import key_to_pay_with, reference_number
 from tallystick.errors import FundsRefused, InvalidArgument
 from tallystick.reading.netting_state import position_of
 from tallystick.reading.posting import Posting, Side
+from tallystick.texts.address_book import account_name_for
 from tallystick.texts.escaping import for_terminal
 from tallystick_cli.support.formatting import moment
 from tallystick_cli.support.open_debts import (
@@ -173,7 +174,7 @@ def _senders_account(opened: Session, sender: str, debts: OpenDebts) -> AccountI
     The account must hold the unit of `debts`, unless the address book does not have its unit.
     """
     symbol = opened.book.symbol(debts.row.unit)
-    owners_account = f"{sender}.{symbol.lower()}"
+    owners_account = account_name_for(sender, symbol)
     is_owner = sender not in opened.book.accounts and owners_account in opened.book.accounts
     try:
         account = opened.book.account(owners_account if is_owner else sender)
