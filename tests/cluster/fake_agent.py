@@ -54,7 +54,7 @@ class Agent:
         book, other = load_book(south), load_book(north)
         ends = (self.here.ledger_id, book.account(self._account), book.unit("USD"))
         ends += (self.there.ledger_id, other.unit("CNY"))
-        self._offer = RouteOffer(*ends, 5, 36, 10, 10_000, 100, 10**7, MARGIN_S, 250, 0)
+        self._offer = RouteOffer(*ends, 5, 36, 10, 10_000, 100, 10**7, MARGIN_S, 250, 0, "CNY", 2)
         self.reset()
 
     def reset(self) -> None:

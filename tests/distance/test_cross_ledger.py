@@ -42,7 +42,9 @@ async def test_a_payment_arrives_with_its_proof_also_while_nodes_are_down(tmp_pa
 
             async def pay():
                 async with AsyncClient.from_profile(south.directory, key="payer") as client:
-                    paid = await client.bridges.send("payee@north", 700, from_account=payer.account)
+                    paid = await client.bridges.send(
+                        "payee@north", 700, from_account=payer.account, at_most=105
+                    )
                 ledgers = south.client.genesis, north.client.genesis
                 assert verify_crossing(paid.capture, paid.transfer, ledgers, quorum=2).amount == 700
                 return paid.hold

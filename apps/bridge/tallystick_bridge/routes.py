@@ -150,6 +150,8 @@ class Route:
                 margin_s=round(min(own.margin_hours * 3_600, 2**31)),
                 arrival_ms=0,
                 valid_until_ns=0,
+                to_symbol=target.unit.symbol,
+                to_exponent=target.unit.exponent,
             )
             if self.max_in_flight < most:
                 raise InvalidArgument("max_in_flight must be at least max_amount.")

@@ -35,7 +35,7 @@ from tallystick_admin.founder_profile import profile_facts, replace_lost_profile
 from tallystick_cli.support.formatting import counted
 from tallystick_cli.support.genesis_file import read_genesis
 from tallystick_cli.support.options import Options
-from tallystick_cli.support.output import CommandFailed
+from tallystick_cli.support.output import CommandFailed, can_ask
 from tallystick_cli.support.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
@@ -56,8 +56,8 @@ _KEYS_UNCHECKED = ("saved keys", "not checked: pass them with --keep")
 # Lines that no longer matter once the restore is approved.
 _FOR_CHECKS = (_KEYS_UNCHECKED, ("private keys", "none"))
 _LONG_COPY: Final = (
-    "The nodes had not agreed on short logs, so 97 days are copied instead of `keep_days`. If all "
-    "nodes that take part run 0.10.0 or later, you can interrupt this, and add --short-logs."
+    "The nodes had not agreed on short logs, so 97 days are copied instead of `keep_days`. To "
+    "copy less, interrupt this, and add --short-logs."
 )
 _LACKS_CHANGE: Final = (
     "The backup's members file lacks membership change {}, which clients need to verify the nodes. "
@@ -141,8 +141,8 @@ _ShortLogs = Annotated[
     bool,
     typer.Option(
         "--short-logs",
-        help="State that all nodes that take part run 0.10.0 or later, so that each copies only "
-        "its `keep_days`. Needed if the backup lacks the nodes' agreement on that.",
+        help="Copy only each node's `keep_days`, even if the backup lacks the nodes' agreement "
+        "on short logs.",
     ),
 ]
 _Rehearse = Annotated[
@@ -230,7 +230,7 @@ class _Report:
     def __init__(self, options: Options, *, is_sure: bool, creates_nodes: bool) -> None:
         """`is_sure` is `--yes`, with which the operator accepts the data loss in advance."""
         self._options, self._is_sure, self._creates_nodes = options, is_sure, creates_nodes
-        self._can_ask = not options.as_json and sys.stdin.isatty() and sys.stdout.isatty()
+        self._can_ask = not options.as_json and can_ask()
         self._data: dict[str, object] = {}  # the findings for `--json`
         self._facts: list[tuple[str, str]] = []  # the findings as labeled lines of text
         self.callbacks = Callbacks(

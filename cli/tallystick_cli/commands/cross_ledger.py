@@ -1,6 +1,5 @@
 """Cross-ledger payments: the `transfer` command for a remote payee, and the `outcome` command."""
 
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -87,13 +86,14 @@ def transfer(
             if terms.dry_run:
                 options.print(offer)
                 return
-            if at_most is None and not spend and _has_misleading_symbol(opened, payee, route):
+            if at_most is None and not spend and not opened.will_ask:
                 raise InvalidArgument(
-                    f"The payee's {payee.symbol} costs more than your unit with the same symbol: "
-                    f"{offer.summary}",
-                    advice="Nothing was paid. To accept this rate, pass the total as --at-most.",
+                    f"Missing --at-most: nobody confirms the relayer's price. {offer.summary}",
+                    advice="Nothing was paid. Pass the most that you will pay as --at-most.",
                 )
-            _confirm_offer(options, opened, offer)
+            if not options.as_json:
+                options.print(offer)
+            opened.confirm(f"Pay {opened.format_for(route.price, account)}?")
             # Do not pass `route=`: its offer may have expired during the confirmation prompt.
             begun = bridges.begin(
                 name,
@@ -216,35 +216,11 @@ def _offer_report(opened: Session, account: AccountId, payee: Introduction, rout
     return Report(data, f"{gets} for {route.payee} cost {price}.", facts)
 
 
-def _has_misleading_symbol(opened: Session, payee: Introduction, route: Route) -> bool:
-    """Returns whether the payer's and payee's units have the same symbol but the exchange rate is
-    worse than 1:1.
-
-    This can mislead the payer, because the payee chooses the symbol and decimals in its
-    introduction.
-    """
-    offer, own = route.offer, opened.unit_format(route.offer.from_unit)
-    if own is None or own.symbol.casefold() != payee.symbol.casefold():
-        return False
-    return bool(offer.pays * 10**payee.exponent > offer.gets * 10**own.exponent)
-
-
 def _format_duration(seconds: float) -> str:
     for name, length_s in (("days", _DAY_S), ("hours", 3_600), ("minutes", 60)):
         if seconds >= 2 * length_s:
             return f"{-(-seconds * 10 // length_s) / 10:g} {name}"
     return f"{seconds:g} s"
-
-
-def _confirm_offer(options: Options, opened: Session, offer: Report) -> None:
-    """Prints the relayer's offer and, in an interactive session, asks for confirmation.
-
-    Raises `typer.Abort` if the user declines.
-    """
-    if not options.as_json:
-        options.print(offer)
-    if opened.asks and sys.stdin.isatty() and sys.stdout.isatty():
-        typer.confirm("Pay?", abort=True, err=True)
 
 
 def _print_note(options: Options, text: str) -> None:

@@ -153,11 +153,12 @@ def transfer(
     at_most: Annotated[
         str | None,
         _abroad(
-            "Maximum total price including the relayer's fee, such as '13 USD'.", metavar="AMOUNT"
+            "Maximum total price with the fee, such as '13 USD'. A script needs it.",
+            metavar="AMOUNT",
         ),
     ] = None,
     via: Annotated[
-        str | None, _abroad("Relayer to pay through. Default: the cheapest.", metavar="AGENT")
+        str | None, _abroad("Relayer to pay through. Default: the cheapest.", metavar="RELAYER")
     ] = None,
     held_days: Annotated[
         int | None,

@@ -1,6 +1,5 @@
 """`tallystick proposal`: lists and signs proposals that need several operators."""
 
-import sys
 from typing import Annotated, Final
 
 import typer
@@ -14,7 +13,7 @@ from tallystick_cli.support.operators.pending_votes import replaced_key_warnings
 from tallystick_cli.support.operators.proposals import describe
 from tallystick_cli.support.operators.providers import Providers
 from tallystick_cli.support.options import Options
-from tallystick_cli.support.output import Table
+from tallystick_cli.support.output import Table, can_ask
 
 _TYPED_DIGITS: Final = 6  # A short prefix is enough: the record is on screen and cannot change.
 
@@ -120,7 +119,7 @@ def _confirm_fingerprint(order: Order, what: str, *, as_json: bool) -> None:
     Raises:
         InvalidArgument: The fingerprint does not match, or only one node reports the proposal.
     """
-    if sys.stdin.isatty() and sys.stdout.isatty() and not as_json:
+    if can_ask() and not as_json:
         typer.echo(for_terminal(f"Proposal {order.number}: {what}."), err=True)
         typer.echo(f"Fingerprint: {order.fingerprint}", err=True)
         question = f"To sign it, type at least {_TYPED_DIGITS} digits of the fingerprint"

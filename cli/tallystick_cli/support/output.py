@@ -161,6 +161,11 @@ def json_amounts(thing: object, names: str) -> dict[str, str]:
     return {name: str(value) for name, value in json_fields(thing, names).items()}
 
 
+def can_ask() -> bool:
+    """Whether somebody can see a prompt, which goes to standard error, and answer it."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
 def exit_code_for(error: TallystickError) -> int:
     return next((code for kind, code in _EXIT_CODES if isinstance(error, kind)), 1)
 

@@ -5,7 +5,6 @@ the principal that owns the object a command acts on.
 """
 
 import re
-import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -28,6 +27,7 @@ from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount, 
 from tallystick.texts.escaping import for_terminal
 from tallystick_cli.support.address_book import AddressBook
 from tallystick_cli.support.keyring import local_keys
+from tallystick_cli.support.output import can_ask
 from tallystick_cli.support.posted_records import try_read
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
 from tallystick_ledger.records.unit import is_symbol
@@ -134,10 +134,14 @@ class Session:
             self.load_units(with_own=symbol not in self.book.units)
             self.find_unit(symbol)
 
-    def confirm(self) -> None:
+    @property
+    def will_ask(self) -> bool:
+        return self.asks and can_ask()
+
+    def confirm(self, question: str = "Continue?") -> None:
         """Asks on a terminal whether to continue, and raises `typer.Abort` for no."""
-        if self.asks and sys.stdin.isatty() and sys.stderr.isatty():
-            typer.confirm("Continue?", abort=True, err=True)
+        if self.will_ask:
+            typer.confirm(question, abort=True, err=True)
 
     def own_accounts(self) -> list[AccountRow]:
         """Returns the signer's accounts, or none if its key cannot read accounts."""

@@ -2,7 +2,7 @@
 
     await client.bridges.introduce(Path("provider.json").read_text(), "provider@north")
     await client.bridges.introduce(Path("swift.json").read_text(), "swift")
-    paid = await client.bridges.send("provider@north", 9_000, from_account="alice.usd")
+    await client.bridges.send("provider@north", 9_000, from_account="alice.usd", at_most=1_300)
 
 The payer places a hold for a relayer, naming the payee and the amount. The relayer either pays the
 payee on the other ledger and captures the hold, or releases it. The payer watches its own ledger
@@ -304,7 +304,7 @@ class Bridges(Resource):
             idempotency_key: If this payment was already started with this key, the original is
                 returned, regardless of current offers. Keys last 100 days by default: see
                 `client.status()`.
-            at_most: The maximum price, or None for no limit.
+            at_most: The maximum price. Required without `route`, because the relayer sets it.
             via: The name of the only relayer to use. Defaults to all relayers.
             route: A result of `routes` for this payee and amount, to skip fetching offers.
             patience_s: See `routes`.
@@ -315,8 +315,14 @@ class Bridges(Resource):
         Raises:
             NoRoute: No relayer offers these terms, or the offer in `route` has expired.
             ReferenceConflict: The idempotency key was used for a different request.
+            InvalidArgument: Neither `at_most` nor `route` was given.
             TallystickError: See `routes` and `holds.reserve`.
         """
+        if at_most is None and route is None:
+            raise InvalidArgument(
+                "Missing at_most: a relayer could ask for any price.",
+                advice="Pass the most that you will pay, in your account's minor units.",
+            )
         resolved = resolve_reference(reference, idempotency_key)
         account, introduced = self._ids.account(from_account), self._resolve_payee(payee, amount)
         amount = require_amount(amount)

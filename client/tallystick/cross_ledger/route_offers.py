@@ -15,10 +15,18 @@ from tallystick.cross_ledger import signed_json
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.errors import FieldError, LedgerError
 from tallystick_ledger.ids import AccountId, LedgerId, UnitId, require_length, require_uint
-from tallystick_ledger.limits import HASH_BYTES, ID_BYTES, MAX_AMOUNT, MAX_U32, MAX_U64
+from tallystick_ledger.limits import (
+    HASH_BYTES,
+    ID_BYTES,
+    MAX_AMOUNT,
+    MAX_U32,
+    MAX_U64,
+    MAX_UNIT_EXPONENT,
+)
+from tallystick_ledger.records.unit import encode_symbol
 from tallystick_ledger.signing.keys import SigningKey
 
-FORMAT: Final = "tallystick/route-offers/v1"
+FORMAT: Final = "tallystick/route-offers/v2"
 MAX_DELIVERED: Final = (1 << 96) - 1  # the largest amount that fits in a destination
 _MILLION: Final = 1_000_000
 _LENGTHS: Final = {
@@ -38,6 +46,7 @@ _RANGES: Final = {
     "margin_s": (0, MAX_U32),
     "arrival_ms": (0, MAX_U32),
     "valid_until_ns": (0, MAX_U64),
+    "to_exponent": (0, MAX_UNIT_EXPONENT),
 }
 
 
@@ -62,6 +71,8 @@ class RouteOffer:
         margin_s: The minimum remaining hold lifetime for the relayer to start a payment.
         arrival_ms: The typical time until the payee receives the funds.
         valid_until_ns: When the offer expires, in Unix nanoseconds.
+        to_symbol: The symbol of `to_unit`, which the relayer has read from the payee's ledger.
+        to_exponent: That unit's number of decimal places.
     """
 
     from_ledger: LedgerId
@@ -78,6 +89,8 @@ class RouteOffer:
     margin_s: int
     arrival_ms: int
     valid_until_ns: int
+    to_symbol: str
+    to_exponent: int
 
     def __post_init__(self) -> None:
         build(self._check)
@@ -106,6 +119,7 @@ class RouteOffer:
             require_length(name, getattr(self, name), length)
         for name, (least, most) in _RANGES.items():
             require_uint(name, getattr(self, name), most, least)
+        encode_symbol(self.to_symbol)
         if self.least > self.most:
             raise FieldError(
                 f"the offer's minimum amount `least` ({self.least}) is greater than its maximum "

@@ -49,6 +49,12 @@ class RouteRequest:
         offer, here, there = route.offer, amount_formatter(agent), amount_formatter(self.payee)
         if offer.valid_until_ns <= now_ns:
             return "has only an expired offer"
+        # The payee has written its introduction, and would gain from wrong decimals.
+        if (offer.to_symbol, offer.to_exponent) != (self.payee.symbol, self.payee.exponent):
+            return (
+                f"says that the payee's unit is {offer.to_symbol} with {offer.to_exponent} "
+                "decimals, which contradicts the payee's introduction"
+            )
         if not offer.least <= route.amount <= offer.most:
             return f"only delivers amounts from {there(offer.least)} to {there(offer.most)}"
         highest = MAX_AMOUNT if self.at_most is None else self.at_most

@@ -2,7 +2,6 @@
 
 import logging
 import re
-import sys
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -20,6 +19,7 @@ from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join_steps import require_place
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_cli.support.output import can_ask
 from tallystick_cluster.dev.directory import lock_directory
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.layout import CLUSTER_FILE
@@ -220,9 +220,9 @@ def _confirm_restore(description: str, *, is_sure: bool) -> None:
     for line in description.splitlines():
         typer.echo(for_terminal(line))
     if not is_sure:
-        if not sys.stdin.isatty():
+        if not can_ask():
             raise InvalidArgument("Nothing was restored.", advice="To confirm, add --yes.")
-        typer.confirm("Restore the shop, and start it?", abort=True)
+        typer.confirm("Restore the shop, and start it?", abort=True, err=True)
 
 
 def _apply_later_options(place: Shop, context: typer.Context, backup: str) -> None:

@@ -112,7 +112,7 @@ async def measure(clusters: list[Cluster], count: int) -> None:
 
     local = partial(south.client.payments.transfer, payer.account, near.account, AMOUNT, **own)
     send, begin = (
-        partial(method, "c@north", AMOUNT, from_account=payer.account, **own)
+        partial(method, "c@north", AMOUNT, from_account=payer.account, at_most=AMOUNT, **own)
         for method in (bridges.send, bridges.begin)
     )
     agent.start()

@@ -61,7 +61,7 @@ def payer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Payer]:
             alice.bridges.introduce(make_introduction(*agent, name="a", url=URL), "swift")
             alice.bridges.introduce(shop)
             ends = alice.ledger_id, row.account, row.unit, shop.ledger_id, shop.unit
-            offer = RouteOffer(*ends, 1, 1, 0, 0, 1, 9, 0, 0, 2**63)
+            offer = RouteOffer(*ends, 1, 1, 0, 0, 1, 9, 0, 0, 2**63, "CNY", 2)
             found = Payer(alice, offer)
             found.returned, found.open = found.begin(1), found.begin(2)
             swift.holds.release(found.returned.hold)

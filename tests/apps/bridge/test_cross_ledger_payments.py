@@ -46,6 +46,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 REFERENCES = itertools.count(1)
 PAYEE = "provider@north"
 AMOUNT, PRICE, FEE = 9_000, 1_273, 23  # 90 CNY are 12.50 USD; 1 % of that is 12.5 cents
+LIMIT, AT_MOST = {"at_most": 10**7}, ("--at-most", "20 USD")
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +72,7 @@ def alice(world: TwoLedgers) -> Iterator[Client]:
 
 
 def send(client: Client | AsyncClient, amount: int = AMOUNT, payee: str = PAYEE, **more: object):
-    return client.bridges.send(payee, amount, from_account="alice.usd", **more)
+    return client.bridges.send(payee, amount, from_account="alice.usd", **LIMIT | more)
 
 
 def test_cheapest_relayer_pays_and_both_receipts_verify(world: TwoLedgers, alice: Client) -> None:
@@ -277,7 +278,7 @@ async def test_concurrent_payments_succeed_and_share_offer_requests(
     monkeypatch.setattr(limits, "MAX_ENDS_KEPT", kept)
     async with AsyncClient.from_profile(world.south, key="alice") as alice:
         amounts = range(100, 120)
-        begun = await alice.bridges.begin(PAYEE, 200, from_account="alice.usd")
+        begun = await alice.bridges.begin(PAYEE, 200, from_account="alice.usd", **LIMIT)
         twice = (alice.bridges.outcome(begun) for _ in range(2))
         paid = await asyncio.gather(*(send(alice, each) for each in amounts), *twice)
     assert [each.amount for each in paid] == [*amounts, 200, 200]
@@ -290,7 +291,7 @@ async def test_concurrent_payments_succeed_and_share_offer_requests(
 async def test_closing_the_client_leaves_the_payment_pending(world: TwoLedgers) -> None:
     world.swift.does = "nothing"
     async with AsyncClient.from_profile(world.south, key="alice") as alice:
-        begun = await alice.bridges.begin(PAYEE, AMOUNT, from_account="alice.usd")
+        begun = await alice.bridges.begin(PAYEE, AMOUNT, from_account="alice.usd", **LIMIT)
         waiting = asyncio.create_task(alice.bridges.outcome(begun))
         with pytest.raises(PaymentUnderWay):
             await alice.bridges.outcome(begun, deadline_s=0.1)
@@ -305,7 +306,8 @@ def test_spend_key_pays_without_an_address_book(world: TwoLedgers, alice: Client
     with Client(alice.endpoints, alice.genesis, tls=tls) as bare:
         for name in (PAYEE, "swift"):
             bare.bridges.introduce((world.south / f"introductions/{name}.json").read_text(), name)
-        assert bare.bridges.send(PAYEE, AMOUNT, from_account=account, signer=spender).price == PRICE
+        paid = bare.bridges.send(PAYEE, AMOUNT, from_account=account, signer=spender, **LIMIT)
+        assert paid.price == PRICE
 
 
 def test_payment_verifies_after_remote_membership_change(tmp_path: Path) -> None:
@@ -340,8 +342,9 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: TwoLedgers)
     assert "did you mean" in tallystick(*command[:2], "provider@nort", 9, "CNY", exit_code=2)
     tallystick(*command, 90, "CNY", "--held-days", 1, exit_code=1)
     tallystick(*command[:2], "swift.usd", 1, "USD", "--dry-run", exit_code=2)
+    assert "--at-most" in tallystick(*command, 90, "CNY", exit_code=2)
     assert world.balances() == (mine, theirs)
-    said = tallystick(*command, 90, "CNY")
+    said = tallystick(*command, 90, "CNY", *AT_MOST)
     assert terms in said
     assert "Paid 90.00 CNY to provider@north, for 12.73 USD from alice.usd." in said
     receipts = [SignedReceipt.parse(Path(f).read_text()) for f in re.findall(r"\S+-proof", said)]
@@ -367,13 +370,16 @@ def test_repeating_the_payment_command_pays_once(world: TwoLedgers) -> None:
     said = tallystick(*command, 13, "USD", *once, exit_code=3)
     assert ("REFERENCE_USED" in said, first["hold"] in said) == (True, True)
     world.swift.does = ReturnReason.BUSY
-    error = json.loads(run(*command, 9, "CNY", "--json").out)["error"]
+    error = json.loads(run(*command, 9, "CNY", *AT_MOST, "--json").out)["error"]
     assert (error["code"], error["reason"]) == ("PAYMENT_RETURNED", "BUSY")
     tallystick("outcome", "alice.usd", error["hold"], exit_code=3)
     assert world.balances() == after
 
 
-@pytest.mark.parametrize(("typed", "more", "pays"), [("n", (), 0), ("y", (), 1), ("n", ["-y"], 1)])
+@pytest.mark.parametrize(
+    ("typed", "more", "pays"),
+    [("n", (), 0), ("y", (), 1), ("y", ["-y"], 0), ("n", ["-y", *AT_MOST], 1)],
+)
 def test_payment_command_asks_for_confirmation_on_a_terminal(
     world, monkeypatch, typed: str, more: tuple, pays: int
 ) -> None:
@@ -399,7 +405,7 @@ def own_book(world: TwoLedgers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 def test_completed_payment_is_reported_despite_other_address_book_entries(own_book: Path) -> None:
     shutil.copy(own_book / f"{PAYEE}.json", own_book / "alias@north.json")
     (own_book / "other@north.json").write_text("<<<<<<< HEAD")
-    said = tallystick("transfer", "alice.usd", PAYEE, 9, "CNY")
+    said = tallystick("transfer", "alice.usd", PAYEE, 9, "CNY", *AT_MOST)
     assert "Paid 9.00 CNY to provider@north" in said
 
 
@@ -410,6 +416,5 @@ def test_a_payee_cannot_pass_its_unit_off_as_the_payers(world: TwoLedgers, own_b
         each.unlink()
     RemoteAddressBook(own_book.parent).add(PAYEE, lie)
     command = "transfer", "alice.usd", PAYEE, "12.50", "USD", "--json"
-    assert "12.50 USD for provider@north cost 1753.59 USD" in tallystick(*command, exit_code=2)
+    assert "CNY with 2 decimals" in tallystick(*command, "--at-most", "1800 USD", exit_code=1)
     assert world.balances() == before
-    tallystick(*command, "--at-most", "1800 USD")

@@ -25,6 +25,7 @@ from tallystick import (
 )
 from tallystick.cross_ledger import http_client
 from tallystick.cross_ledger.hold_watcher import HoldWatcher
+from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.cross_ledger.route_offers import sign_offers
 
 pytestmark = only_in_memory
@@ -54,8 +55,9 @@ async def payer(scene, memory, monkeypatch):
             await client.bridges.introduce(file, name)
         made = SimpleNamespace(offers=offers, key=scene.inbox.signer.key, receipt=memory[1].receipt)
         made.bridges = client.bridges
-        made.begin = partial(client.bridges.begin, PAYEE, from_account=scene.payer.account)
-        made.send = partial(client.bridges.send, PAYEE, from_account=scene.payer.account)
+        terms = {"from_account": scene.payer.account, "at_most": 200}
+        made.begin = partial(client.bridges.begin, PAYEE, **terms)
+        made.send = partial(client.bridges.send, PAYEE, **terms)
         yield made
 
 
@@ -79,6 +81,28 @@ async def test_the_cheapest_signed_offer_within_the_payers_terms_is_chosen(scene
             await payer.begin(amount, route=route, at_most=at_most)
     hold = (await payer.begin(700, route=route, at_most=104)).hold
     assert (await scene.south.hold(scene.payer, hold)).maximum == 104
+
+
+@pytest.mark.parametrize(("symbol", "exponent"), [(None, 4), (None, 0), ("GOLD", 2)])
+@pytest.mark.usefixtures("payer")
+async def test_a_payee_cannot_misstate_its_unit(scene, symbol, exponent):
+    north = scene.north
+    ledger = north.client.genesis, scene.payee.account, north.unit
+    lie = make_introduction(KEY, *ledger, symbol or north.symbol, exponent, name="shop")
+    for each in scene.south.directory.glob("introductions/*@*"):
+        each.unlink()
+    async with AsyncClient.from_profile(scene.south.directory, key="payer") as client:
+        await client.bridges.introduce(lie, PAYEE)
+        with pytest.raises(NoRoute):
+            await client.bridges.begin(PAYEE, 700, from_account=scene.payer.account, at_most=200)
+
+
+async def test_no_payment_starts_without_a_limit_on_its_price(scene, payer):
+    for pay in (payer.begin, payer.send):
+        with pytest.raises(InvalidArgument):
+            await pay(700, at_most=None)
+    (route,) = await payer.bridges.routes(PAYEE, 700, scene.payer.account)
+    assert (await payer.begin(700, at_most=None, route=route)).price == 105
 
 
 async def test_a_key_starts_one_payment_even_without_offers_or_after_its_window(payer):

@@ -403,7 +403,7 @@ def test_interactive_signing_requires_the_correct_fingerprint(
     (order,) = run("proposal", "list", "--json").json["orders"]
     typed = ["000000", order["fingerprint"][:5], order["fingerprint"][:6]]
     monkeypatch.setattr(typer, "prompt", lambda *_, **__: typed.pop(0))
-    for stream in (sys.stdin, sys.stdout):
+    for stream in (sys.stdin, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: True)
     for _ in range(2):
         wrong = run("proposal", "sign", str(order["number"]), "-k", "second")

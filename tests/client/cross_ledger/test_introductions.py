@@ -20,7 +20,7 @@ from tallystick_ledger.governance.members_file import MembersFile
 
 __all__ = ["story"]
 OFFER = RouteOffer(
-    b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5
+    b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5, "CNY", 2
 )
 TWINS = 3_237, 8_635  # seeds of ledger ids with the same 4-byte prefix, found by search
 

@@ -1,6 +1,5 @@
 """Checks and warnings for publishing a rate card."""
 
-import sys
 from collections.abc import Sequence
 from typing import Final
 
@@ -12,6 +11,7 @@ from tallystick.prices._rejections import advice_for, describe, describe_for_car
 from tallystick.prices.catalog import Found
 from tallystick.resources.price_lists import doubts_about
 from tallystick.texts.escaping import for_csv, for_terminal
+from tallystick_cli.support.output import can_ask
 from tallystick_cli.support.price_options import format_instant
 from tallystick_ledger import limits
 from tallystick_ledger.ids import NS_PER_S
@@ -69,7 +69,7 @@ def check_doubts(book: PriceCatalog, card: Card, models: Sequence[str], *, doubt
     if not found or doubtful:
         return
     listed = "\n  ".join(found[:5] + ([f"and {len(found) - 5} more"] if len(found) > 5 else []))
-    if sys.stdin.isatty() and sys.stdout.isatty():
+    if can_ask():
         typer.confirm(f"  {listed}\nPublish these prices?", abort=True, err=True)
         return
     raise InvalidArgument(

@@ -1,6 +1,5 @@
 """Says what a change of operators or quorum means for the ledger, before anybody signs it."""
 
-import sys
 from collections.abc import Iterator, Sequence
 
 import typer
@@ -41,7 +40,7 @@ def review(
         typer.echo(for_terminal(f"To sign: {describe(providers, record)}."), err=True)
     _print_warnings([*consequences(providers, records), *more])
     if asks:
-        _confirm(providers)
+        providers.opened.confirm("Sign this?")
 
 
 def warn(providers: Providers, records: _Records, *, asks: bool = True) -> None:
@@ -49,7 +48,7 @@ def warn(providers: Providers, records: _Records, *, asks: bool = True) -> None:
     if warnings := consequences(providers, records):
         _print_warnings(warnings)
         if asks:
-            _confirm(providers)
+            providers.opened.confirm("Sign this?")
 
 
 def consequences(providers: Providers, records: _Records) -> list[str]:
@@ -123,8 +122,3 @@ def _apply(records: _Records, votes: _Votes, quorum: int) -> tuple[_Votes, int]:
 def _print_warnings(warnings: Sequence[str]) -> None:
     for each in warnings:
         typer.echo(for_terminal(f"Warning: {each}"), err=True)
-
-
-def _confirm(providers: Providers) -> None:
-    if providers.opened.asks and sys.stdin.isatty() and sys.stdout.isatty():
-        typer.confirm("Sign this?", abort=True, err=True)
