@@ -1,4 +1,4 @@
-"""The tables of settings, errors, metrics and SDK methods, which `generate.py` writes.
+"""The tables of settings, errors and metrics, which `generate.py` writes.
 
 A setting is described under `Attributes:` in its class's docstring, a metric by its help text, and
 an exception by its docstring. A missing description raises `UndescribedError`.
@@ -17,7 +17,6 @@ from pydantic import BaseModel, Field, create_model
 from pydantic.fields import FieldInfo
 
 import tallystick
-from tallystick.base.method_groups import groups_of
 from tallystick.errors.base import BY_CODE
 from tallystick.limits import MAX_PROFILE_TIMEOUT_S
 from tallystick.profile import Profile
@@ -162,17 +161,15 @@ def _http_errors(errors: Mapping[tuple[int, str], str]) -> Iterator[str]:
 
 
 def _ledger_errors() -> Iterator[str]:
-    rows = [
-        (f"`{code.name}`", _exceptions(code), code.meaning, code.advice)
-        for code in Code
-        if code is not Code.OK
-    ]
-    return _table(("Code", "Exception and its bases", "Meaning", "What to do"), rows)
+    refusals = (code for code in Code if code is not Code.OK)
+    rows = [(f"`{code.name}`", _exceptions(code), code.meaning) for code in refusals]
+    return _table(("Code", "Exception and its bases", "Meaning"), rows)
 
 
 def _exceptions(code: Code) -> str:
     bases = BY_CODE[code].__mro__ if code in BY_CODE else ()
-    kinds = [each for each in bases if each not in tallystick.Refused.__mro__]
+    roots = {*tallystick.Refused.__mro__, tallystick.RecordRefused}
+    kinds = [each for each in bases if each not in roots]
     return ", ".join(f"`{each.__name__}`" for each in kinds)
 
 
@@ -208,14 +205,6 @@ def _client_settings() -> Iterator[str]:
     return settings(create_model("Profile", __doc__=inspect.getdoc(Profile), **described))
 
 
-def _methods() -> Iterator[str]:
-    rows = []
-    for name, kind in groups_of(tallystick.AsyncClient).items():
-        methods = ", ".join(f"`{each}`" for each in vars(kind) if not each.startswith("_"))
-        rows.append((f"`client.{name}`", _summary(kind), methods))
-    return _table(("Group", "Topic", "Methods"), rows)
-
-
 TABLES: Final[Mapping[str, Callable[[], Iterator[str]]]] = {
     "client settings": _client_settings,
     "node settings": partial(settings, NodeConfig),
@@ -230,6 +219,5 @@ TABLES: Final[Mapping[str, Callable[[], Iterator[str]]]] = {
     "ledger errors": _ledger_errors,
     "exception codes": _exception_codes,
     "return reasons": _return_reasons,
-    "methods": _methods,
     "exit codes": _exit_codes,
 }

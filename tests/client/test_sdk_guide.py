@@ -21,7 +21,6 @@ from tests.client.resources.sellers import CardSeller, small_card
 from tests.manual import section
 
 from tallystick import AsyncClient, Customer, errors
-from tallystick.base.method_groups import groups_of
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.prices.errors import PriceError
 from tallystick.profile import write_profile
@@ -193,15 +192,6 @@ def test_guide_lists_all_error_classes() -> None:
     in_reference = re.findall(r"`(\w+)`", section("reference/errors.md", "Ledger"))
     assert public <= listed.union(in_reference)
     assert all(hasattr(errors, name) for name in listed - {PriceError.__name__})
-
-
-def test_the_table_of_methods_is_complete(page: str) -> None:
-    rows = re.findall(r"^\| `client\.(\w+)` \| [^|]+ \| ([^|]+) \|$", page, re.MULTILINE)
-    listed = {name: re.findall(r"`(\w+)`", methods) for name, methods in rows}
-    assert listed == {
-        name: [each for each in vars(kind) if not each.startswith("_")]
-        for name, kind in groups_of(AsyncClient).items()
-    }
 
 
 def test_documented_timeouts_match_the_defaults(page: str) -> None:
