@@ -17,7 +17,7 @@ capture.
 - A relayer's transfer whose reference matches no hold here cannot be judged. It is unrelated if
   this log contains the capture of a later transfer by that relayer.
 
-Source: docs/guides/proofs.md.
+Source: docs/guides/cross-ledger.md.
 """
 
 from collections import Counter, defaultdict

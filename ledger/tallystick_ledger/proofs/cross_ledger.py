@@ -16,7 +16,7 @@ The pair does not prove who owns the accounts, or rule out a second payment or a
 requires both logs. A destination has only four bytes of the ledger id, and anyone can create a
 ledger with the same prefix, so the verifier must trust both geneses.
 
-Source: docs/guides/proofs.md.
+Source: docs/guides/cross-ledger.md.
 """
 
 from collections.abc import Iterable
