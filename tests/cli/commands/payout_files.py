@@ -212,6 +212,9 @@ REFUSED = {
     with_columns('"note', 'a"', "b"): "line 1: a quotation mark",
     "key,payee,amount,tokens\nk,shop,12,50\nl,shop,0,75\n": "Line 3: The amount could be '0' or",
     CLEAN + "#pay-3,shop,1\n": "Line 4: '#pay-3' starts with a comment mark",
+    "key,payee,amount (USD)\n#INV-1,shpo,$1\n#INV-2,shop,$1\n": "Line 2: ",
+    HEADER + "# pay-8,shop,1\n# pay-9,shop,1\n": "Line 2: ",
+    HEADER + "//pay-8,shop,1\n": "Line 2: ",
     HEADER + "#INV-1,shop,1\n##INV-2,shop,1\n": "Line 3: '##INV-2' starts with a comment mark",
     "n,key,payee,amount\na,k,shop,1\n// b,l,shop,1\n": "Line 3: '// b' starts with a comment mark",
 }

@@ -28,6 +28,7 @@ from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId
 
 _NUMBERED: Final = re.compile("#[A-Z-]*[0-9]+")
+_KEY_WITH_HASH: Final = re.compile(r"#\S*[0-9]\S*")
 _TYPICAL_KEY: Final = re.compile(r"\S*[0-9]\S*")
 
 
@@ -147,6 +148,8 @@ class _RowReader:
         return self._file
 
     def _has_payment(self, cells: Sequence[str]) -> bool:
+        if _KEY_WITH_HASH.fullmatch(cells[0]) and any(cells[1:]):  # even with a misspelled payee
+            return True
         return any(NUMBER.fullmatch(each) or self._payer.may_be_account(each) for each in cells)
 
     def _looks_like_payment(self, line: str) -> bool:
@@ -163,9 +166,9 @@ class _RowReader:
         return has_account and any(map(NUMBER.fullmatch, cells)) and sum(map(bool, cells)) > 2
 
     def _doubt_marked_cells(self, cells: dict[int, str]) -> None:
-        """Doubts the rows that look commented out. A mark that all cells share is no comment."""
+        """Doubts the rows that look commented out. A bare # in all cells is no comment."""
         marks = {line: comment_mark(cell) for line, cell in cells.items() if cell}
-        shared = min(marks.values(), key=lambda mark: (len(mark), mark), default="")
+        shared = "#" if "#" in marks.values() and all(marks.values()) else ""
         for line, mark in marks.items():
             # Beside empty cells, only a number such as #1042 is clearly a value.
             is_unclear = len(marks) < len(cells) and not _NUMBERED.fullmatch(cells[line])
