@@ -86,13 +86,14 @@ class Session:
     ) -> None:
         """Checks the address book's units against the ledger, and adds others without saving them.
 
-        Does nothing if no node responds, or no local key is registered.
+        Does nothing if no local key is registered, or no node responds within `deadline_s`.
 
         Raises:
             ConfigurationError: The address book contradicts the ledger.
+            ConnectionFailed: No node responds, and `deadline_s` is None.
         """
         wanted = {*units, "own" if with_own else "noted"}
-        if wanted <= self._loaded or "offline" in self._loaded:
+        if wanted <= self._loaded or (deadline_s and "offline" in self._loaded):
             return
         self._loaded.update(wanted, ["noted"])
         try:
@@ -106,6 +107,9 @@ class Session:
                         book.units = found | book.units
                     return
         except ConnectionFailed:
+            self._loaded.difference_update(wanted, ["noted"])
+            if deadline_s is None:
+                raise
             self._loaded.add("offline")
 
     def find_unit(self, symbol: str) -> None:
