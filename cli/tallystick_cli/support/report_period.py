@@ -102,13 +102,11 @@ def resolve_accounts(
     accounts: list[str] | None,
     principal: str,
     period: Period | None = None,
-    *,
-    with_grants: bool = True,
 ) -> list[AccountId]:
     """Resolves `--account` and `--principal` to a list of distinct account IDs.
 
-    If `with_grants` is true, a principal's accounts include those of the grants that it sponsored
-    in `period`. Without a period, these are the grants that the ledger has not pruned.
+    A principal's accounts include those of the grants that it sponsored in `period`. Without a
+    period, these are the grants that the ledger has not pruned.
 
     Raises:
         InvalidArgument: No account was given, or the key can read none of the principal's.
@@ -116,35 +114,40 @@ def resolve_accounts(
     found = [opened.book.account(name) for name in accounts or ()]
     if principal:
         owner = opened.book.principal(principal)
-        mine = _accounts_of(opened, owner, period)
-        grants = _sponsored_grants(opened, owner, period) if with_grants else []
-        mine += [grant_account(each.terms.grant) for each in grants]
-        if not mine:
-            raise InvalidArgument(
-                f"{opened.book.principal_name(owner)} has no account that this key can read.",
-                advice="Pass a key of the accounts' owner: -k NAME.",
-            )
-        found += mine
+        found += [row.account for row in accounts_of(opened, owner, period)]
+        found += [grant_account(x.terms.grant) for x in _sponsored_grants(opened, owner, period)]
     if not found:
         raise InvalidArgument("No account was specified.", advice="Add --account or --principal.")
     return list(dict.fromkeys(found))
 
 
-def _accounts_of(opened: Session, owner: PrincipalId, period: Period | None) -> list[AccountId]:
+def accounts_of(opened: Session, owner: PrincipalId, period: Period | None) -> list[AccountRow]:
     """Returns a principal's accounts in the address book, and then its others on the ledger,
     unless they were opened after the period: that would change a past report.
+
+    Raises:
+        InvalidArgument: The key can read none of them.
     """
     client, special = opened.client, AccountFlags.ISSUANCE | AccountFlags.GRANT
-    noted = client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
-    found = dict.fromkeys(row.account for row in noted if row is not None and row.owner == owner)
-    is_past = period is not None and period.to_ns < client.now_ns()
+    rows = {}
     with suppress(AccessDenied):  # another's key
-        for row in client.rows(AccountRow, owner):
-            if row.flags & special or row.account in found:
-                continue
-            if not (period and is_past) or _existed_before(opened, row.account, period.to_ns):
-                found[row.account] = None
-    return [*found]
+        rows = {row.account: row for row in client.rows(AccountRow, owner)}
+    noted = dict.fromkeys(entry.id for entry in opened.book.accounts.values())
+    unlisted = client.accounts.get_many([each for each in noted if each not in rows])
+    rows |= {row.account: row for row in unlisted if row and row.owner == owner}
+    found = [rows.pop(each) for each in noted if each in rows]
+    is_past = period is not None and period.to_ns < client.now_ns()
+    for row in rows.values():
+        if row.flags & special:
+            continue
+        if not (period and is_past) or _existed_before(opened, row.account, period.to_ns):
+            found.append(row)
+    if not found:
+        raise InvalidArgument(
+            f"{opened.book.principal_name(owner)} has no account that this key can read.",
+            advice="Pass a key of the accounts' owner: -k NAME.",
+        )
+    return found
 
 
 def _existed_before(opened: Session, account: AccountId, at_ns: int) -> bool:

@@ -15,10 +15,11 @@ from tallystick_cli.commands.bill.trading_accounts import (
 )
 from tallystick_cli.support.history_cache import caches_for_bills, current_projection
 from tallystick_cli.support.output import CommandFailed
-from tallystick_cli.support.report_period import Period, iter_exports, resolve_accounts
+from tallystick_cli.support.report_period import Period, accounts_of, iter_exports
 from tallystick_cli.support.session import Session
 from tallystick_cli.support.sponsored_grants import sponsored_grants
 from tallystick_ledger.ids import AccountId
+from tallystick_ledger.state_rows import AccountRow
 
 # So many accounts are read without asking whether the bill needs them.
 FEW_ACCOUNTS: Final = 32
@@ -38,12 +39,12 @@ def current_bills(
     Raises:
         CommandFailed: The cache does not match the ledger.
     """
-    own = resolve_accounts(opened, None, opened.client.signer.principal.hex(), with_grants=False)
+    own = accounts_of(opened, opened.client.principal, None)
     read, waiting = _first_accounts(opened, own)
     complete_ns = LAST_NS
     while True:
         with _updated(opened, read, period, rebuild=rebuild) as (found, log_time_ns):
-            bills = replace(found, unread={*own} - {*read})
+            bills = replace(found, unread={row.account for row in own} - {*read})
             complete_ns = min(complete_ns, log_time_ns)
             needed = unexplained(opened, bills, waiting) if waiting else set()
             waiting = [each for each in waiting if each in needed]
@@ -60,11 +61,11 @@ def current_bills(
 
 
 def _first_accounts(
-    opened: Session, own: list[AccountId]
+    opened: Session, own: list[AccountRow]
 ) -> tuple[list[AccountId], list[AccountId]]:
     """Returns the accounts to read in any case, and the others."""
     if len(own) <= FEW_ACCOUNTS:
-        return own, []
+        return [row.account for row in own], []
     accounts = busiest_first(opened, own)
     first = {*accounts[:FEW_ACCOUNTS]} | with_open_claims(opened)
     return [x for x in accounts if x in first], [x for x in accounts if x not in first]

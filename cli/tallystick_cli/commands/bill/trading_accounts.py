@@ -16,11 +16,10 @@ from tallystick_ledger.ids import AccountId, issuance_account
 from tallystick_ledger.state_rows import AccountRow
 
 
-def busiest_first(opened: Session, accounts: Sequence[AccountId]) -> list[AccountId]:
+def busiest_first(opened: Session, own: Sequence[AccountRow]) -> list[AccountId]:
     """Returns the accounts, and the signer's issuance accounts in their units, by turnover."""
-    rows = _rows(opened, accounts)
-    issuance = _rows(opened, {issuance_account(row.unit) for row in rows} - {*accounts})
-    rows += [row for row in issuance if row.owner == opened.client.principal]
+    issuance = _rows(opened, {issuance_account(x.unit) for x in own} - {x.account for x in own})
+    rows = [*own, *(row for row in issuance if row.owner == opened.client.principal)]
     rows.sort(key=lambda row: row.debits_posted + row.credits_posted, reverse=True)
     return [row.account for row in rows]
 
