@@ -130,10 +130,7 @@ def _open(
     name = name or require_name(account_name_for(signer.name, symbol))
     if name in opened.book.accounts:
         raise InvalidArgument(f"Account {name} already exists in the address book.")
-    noted = [account for account, noted_name in journal.earlier.items() if noted_name == name]
-    rows = opened.client.accounts.get_many(noted, signer=signer) if noted else []
-    own = (x.account for x in rows if x and (x.owner, x.unit) == (signer.principal, unit_id))
-    account, receipt = next(own, None), None
+    account, receipt = journal.recover(opened.client, signer, unit_id, name).get(name), None
     if account is None:
         account, receipt = _send_opening(opened, journal, signer, unit_id, name)
     opened.book.accounts[name] = AccountEntry(account, symbol)

@@ -10,31 +10,41 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from tallystick.client import Client
 from tallystick.errors import ConfigurationError
+from tallystick.keys.keyfile import Signer
 from tallystick.texts.text_files import locked, sync_directory_if_supported, write_text
 from tallystick_cli.support.session import Session
-from tallystick_ledger.ids import AccountId
+from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.limits import ID_BYTES
 
 JOURNAL_NAME: Final = "tallystick-accounts.journal"
 
 
 class AccountJournal:
-    """The accounts that may exist without a name in the address book.
-
-    Attributes:
-        earlier: The name of each account that earlier commands have noted.
-    """
+    """The accounts that may exist without a name in the address book."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         text = path.read_text("ascii", "replace") if path.exists() else ""
         lines = (line.partition(",") for line in text.splitlines())
         # A crash can leave a partial line, whose envelope was never sent.
-        self.earlier: Final = {
+        self._earlier: Final = {
             AccountId(bytes.fromhex(x)): name for name, _, x in lines if _is_id(x)
         }
-        self._names = dict(self.earlier)
+        self._names = dict(self._earlier)
+
+    def recover(
+        self, client: Client, signer: Signer, unit: UnitId, name: str = ""
+    ) -> dict[str, AccountId]:
+        """Returns the signer's accounts in a unit that killed commands have opened, by name.
+
+        `name` limits the search.
+        """
+        noted = [account for account, each in self._earlier.items() if name in ("", each)]
+        rows = client.accounts.get_many(noted, signer=signer) if noted else []
+        own = (x.account for x in rows if x and (x.owner, x.unit) == (signer.principal, unit))
+        return {self._earlier[account]: account for account in own}
 
     def append(self, accounts: Mapping[str, AccountId]) -> None:
         names = {account: name for name, account in accounts.items()}

@@ -133,6 +133,7 @@ def test_a_repeat_funds_nobody_twice_without_the_keys_or_the_names(cloud, monkey
     cloud.load(FILE.replace("nil,0\n", ""))
     assert cloud.run("transfer", "007.usd", "till", "1200.50", "USD").exit_code == 0
     Path(FILE_NAME).write_text(before)
+    cloud.load(FILE.replace("nil,0\n", ""))
     again = cloud.load(FILE + "new,1\n", "0", "--json").json
     assert cloud.cents == CENTS | {"007": 0, "new": 100}
     assert again["imported_now"] == {"customers": 2, "amount": str(100 * CENT)}
@@ -170,8 +171,16 @@ def test_a_concurrent_import_funds_nobody_twice(cloud, monkeypatch):
         patch.setattr(command, "find_imported", lambda *_: {})
         assert cloud.load().exit_code == 2
     assert [*cloud.cents.values()] == [120_050]
-    assert cloud.load().exit_code == 0
-    assert cloud.cents == CENTS
+    assert cloud.load(FILE.replace("nil,0\n", "")).exit_code == 0
+    assert cloud.cents == {"007": 120_050, "beta": -515}
+
+
+def test_a_lost_address_book_gives_no_customer_a_second_account(cloud):
+    before = Path(FILE_NAME).read_text()
+    cloud.load()
+    Path(FILE_NAME).write_text(before)
+    again = cloud.load()
+    assert (again.exit_code, "Line 4" in again.err, len(cloud.cents)) == (2, True, 3)
 
 
 @pytest.mark.parametrize(

@@ -16,11 +16,7 @@ from tallystick_cli.commands.account_import.file import (
     CustomerRow,
     read_customers,
 )
-from tallystick_cli.commands.account_import.opening import (
-    CUSTOMERS_PER_ENVELOPE,
-    open_accounts,
-    recover,
-)
+from tallystick_cli.commands.account_import.opening import CUSTOMERS_PER_ENVELOPE, open_accounts
 from tallystick_cli.support.account_journal import AccountJournal, account_journal
 from tallystick_cli.support.amount_files.cells import FileUnit
 from tallystick_cli.support.amount_files.problems import require_valid
@@ -48,7 +44,8 @@ def import_file(options: ConfirmedOptions, path: Path, unit: str, overdraft: str
         if file.total_line and not options.as_json:
             typer.echo(f"Line {file.total_line} is read as the total, not as a customer.", err=True)
         with account_journal(opened) as journal:
-            recover(opened, journal)
+            found = journal.recover(opened.client, opened.client.signer, unit_id)
+            _name(opened, {x: found[x] for x in found.keys() - opened.book.accounts}, measure)
             earlier = find_imported(opened, unit_id, file)
             due = [row for row in file.rows if row.name not in earlier]
             _check_debts(file, due, limit, measure)

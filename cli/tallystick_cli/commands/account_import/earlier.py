@@ -14,7 +14,7 @@ from tallystick.reading.history import HistoryFilter, Outcome
 from tallystick.texts.address_book import account_name_for
 from tallystick_cli.commands.account_import.file import CustomerFile, CustomerRow
 from tallystick_cli.support.amount_files.cells import quote
-from tallystick_cli.support.progress import progress
+from tallystick_cli.support.progress import tracking
 from tallystick_cli.support.session import Session
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
 from tallystick_ledger.records import Burn, Issue, Kind
@@ -42,6 +42,7 @@ def find_imported(opened: Session, unit: UnitId, file: CustomerFile) -> dict[str
     noted = {row.name: book.accounts[row.name].id for row in file.rows if row.name in book.accounts}
     accounts = dict(zip(noted, opened.client.accounts.get_many([*noted.values()]), strict=True))
     others = _others_by_spelling(opened, unit, file.rows)
+    lacks_names = any(x.name not in noted and import_key(unit, x.id) in booked for x in file.rows)
     imported = {}
     for row in file.rows:
         if record := booked.get(import_key(unit, row.id)):
@@ -50,6 +51,12 @@ def find_imported(opened: Session, unit: UnitId, file: CustomerFile) -> dict[str
         elif row.name in noted:
             problem = _name_problem(opened, unit, row, accounts[row.name])
             imported[row.name] = noted[row.name]
+        elif lacks_names and not row.balance:
+            problem = (
+                "The address book lacks customers of an earlier import, and only it knows the "
+                f"accounts without a balance. Restore {book.path}. If this customer has no "
+                "account yet, import the file once without this row."
+            )
         else:
             problem = _resemblance(row, others)
         if problem:
@@ -64,14 +71,13 @@ def _read_balances(opened: Session, unit: UnitId) -> dict[int, _Booked]:
         issuance_account(unit), wanted=wanted, page_size=limits.MAX_PAGE_RECORDS
     )
     found = {}
-    with progress("looking for earlier imports") as update:
-        for count, entry in enumerate(entries):  # newest first
+    with tracking("looking for earlier imports") as track:
+        for entry in track(entries):  # newest first
             match entry.record:
                 case Issue(_, account, amount, reference, True):
                     found[reference] = _Booked(entry.sequence, account, amount)
                 case Burn(_, account, amount, reference, True):
                     found[reference] = _Booked(entry.sequence, account, -amount)
-            update(count, None)
     return found
 
 

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from tallystick.building.draft import Draft
-from tallystick.texts.address_book import AccountEntry
 from tallystick_cli.commands.account_import.earlier import import_key
 from tallystick_cli.commands.account_import.file import CustomerRow
 from tallystick_cli.support.account_journal import AccountJournal
@@ -19,16 +18,6 @@ from tallystick_ledger.records import Account, AccountOperation, Burn, CreditLim
 
 # Each customer takes up to three records, and an envelope holds 8,190.
 CUSTOMERS_PER_ENVELOPE: Final = 1_000
-
-
-def recover(opened: Session, journal: AccountJournal) -> None:
-    """Names the accounts that an interrupted import has opened."""
-    if not journal.earlier:
-        return
-    for row in filter(None, opened.client.accounts.get_many([*journal.earlier])):
-        entry = AccountEntry(row.account, opened.book.symbol(row.unit))
-        opened.book.accounts.setdefault(journal.earlier[row.account], entry)
-    opened.book.save()
 
 
 def open_accounts(
