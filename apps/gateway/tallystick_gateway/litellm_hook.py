@@ -114,6 +114,7 @@ class _PendingCall:
     paid: PaidCall
     reader: ChatReader
     has_delivered: bool = False
+    is_finished: bool = False
     is_unrecorded: bool = False  # whether the journal failed, so that the last chunk was not sent
 
 
@@ -234,7 +235,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         call = self._take(data)
         try:
             call.reader.count(response.model_dump(), is_whole=True)
-            call.has_delivered = True
+            call.has_delivered = call.is_finished = True
         except ApiError as error:
             raise Refusal(error) from error
         finally:
@@ -257,15 +258,16 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         request_data: dict[str, Any],
     ) -> AsyncIterator[ResponseOrChunk]:
         """Writes each chunk's usage to the journal before the chunk is sent, and charges for the
-        output that was sent.
+        output that was sent. A stream may be buffered: see `billing/savings.py`.
 
         Raises:
             Refusal: No money is on hold for it, or the journal cannot be written.
         """
         del user_api_key_dict
         call = self._take(request_data)
-        paid, tracker = call.paid, call.paid.tracker
+        paid, tracker, buffer = call.paid, call.paid.tracker, []
         try:
+            is_buffered = not paid.hold.may_stream()
             async for part in response:
                 chunks = tracker.chunks
                 call.reader.count(part.model_dump())
@@ -274,11 +276,18 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
                     raise refusals.payment_required("insufficient_funds", _OUTGROWN)
                 if tracker.is_runaway:
                     return
+                if is_buffered:
+                    buffer.append(part)
+                    continue
                 if tracker.has_output:
                     paid.record()
                     call.has_delivered = True
                 yield part
-            call.has_delivered = True
+            if buffer:
+                paid.record()
+            call.has_delivered = call.is_finished = True
+            for part in buffer:
+                yield part
         except JournalFull as error:
             call.is_unrecorded = True
             raise Refusal(refusals.journal_full()) from error
@@ -413,6 +422,7 @@ async def _settle(call: _PendingCall) -> Charge:
     outcome = Outcome(
         Ending.UNRECORDED if call.is_unrecorded else ending,
         is_empty=not (tracker.has_output or tracker.prompt),
+        is_finished=call.is_finished,
     )
     return (await settle(call.paid, outcome)).charge
 

@@ -52,7 +52,25 @@ async def test_stream_is_charged_for_delivered_tokens(hook: ModuleType, place: P
         with pytest.raises(ConnectionError):
             _ = [part async for part in proxy.stream(await proxy.ask(), 4, breaks=True)]
         assert place.held == 0
-    assert [made for _, made, _ in place.charged] == [8, 3, 4]
+    assert [each[:2] for each in place.charged] == [(7, 8), (0, 3), (0, 4)]
+
+
+async def test_streams_are_buffered_once_stops_have_saved_the_allowance(hook, place, monkeypatch):
+    monkeypatch.setattr(limits, "ALLOWANCE_TOKENS", 100)
+    long = [{"role": "user", "content": "word " * 200}]
+    async with running(hook, place) as proxy:
+        left = proxy.stream(await proxy.ask(messages=long), 8)
+        await anext(left)
+        await left.aclose()
+        with pytest.raises(ConnectionError):
+            await anext(proxy.stream(await proxy.ask(), 4, breaks=True))
+        left = proxy.stream(await proxy.ask(), 8)
+        await anext(left)
+        await left.aclose()
+        parts = [part async for part in proxy.stream(await proxy.ask(), 2)]
+        assert [len(each.choices) for each in parts] == [1, 1, 0]
+        assert place.held == 0
+    assert [each[:2] for each in place.charged] == [(0, 1), (7, 8), (7, 2)]
 
 
 async def test_a_stream_beyond_its_cap_is_charged_or_stopped(
