@@ -304,15 +304,13 @@ class Debits:
             await to_thread(self._report_missing_credit, done)
 
     def _report_missing_credit(self, debit: Debit) -> None:
-        """Lists a repeated debit that may have taken back a part of a refunded payment. That
-        payment is not repeated, so the customer has then paid for the refund twice.
-        """
+        """Lists a repeated debit whose payment the seller has cancelled since the restore."""
         database = self._database
         customer = customers.find(database, debit.account)
         for credit in refunds.lost_before(database, debit):
             amount = self._amounts.format(min(debit.amount, credit.amount))
             problem = (
-                f"The debit {debit.id} was repeated, but not the refunded payment "
+                f"The debit {debit.id} was repeated, but not the payment "
                 f"{credit.payment_id}. If the debit took back a part of that payment, the customer "
                 f"is short by {amount}. Credit that amount under a new id."
             )

@@ -144,35 +144,28 @@ def blocking_failure(database: Database, credit: Credit) -> str:
     else:
         intents = filter(None, map(intent_of, Payments(database).duplicates_of(credit)))
         failure = CANCELLED if any(failure_of(database, x) == CANCELLED for x in intents) else ""
-    return "" if failure and _was_taken_back(database, credit) else failure
+    return "" if failure and was_lost_with_debit(database, credit) else failure
 
 
-def _was_taken_back(database: Database, credit: Credit) -> bool:
-    """Whether a restore of the ledger has lost both a credit and debits that cover it. They are
-    repeated, so the customer would pay for the refund twice unless the credit is repeated too.
+def was_lost_with_debit(database: Database, credit: Credit) -> bool:
+    """Whether a restore of the ledger has lost both a credit and a later debit. That is repeated,
+    so the customer would pay for the refund twice unless the credit is repeated too.
     """
+    made = debits.of_account(database, credit.account.hex())
     lost_at = audit_log.last_time(database, "payment.reopened", credit.payment_id)
-    return (
-        0
-        < credit.amount
-        <= sum(
-            debit.amount
-            for debit in debits.of_account(database, credit.account.hex())
-            if credit.created_at_ns <= debit.time_ns and debit.created_at <= lost_at
-        )
-    )
+    return any(credit.created_at_ns <= x.time_ns and x.created_at <= lost_at for x in made)
 
 
 def lost_before(database: Database, debit: Debit) -> list[Credit]:
-    """Returns the payments that a restore has lost with a later debit, and that a refund keeps from
-    being credited again.
+    """Returns the payments that a restore has lost with a later debit, and that were then cancelled
+    or held.
     """
     return [
         credit
         for credit in Payments(database).unpaid(debit.account)
         if credit.created_at_ns <= debit.time_ns
         and debit.created_at <= audit_log.last_time(database, "payment.reopened", credit.payment_id)
-        and (credit.failure in {CANCELLED, HELD} or blocking_failure(database, credit))
+        and credit.failure in {CANCELLED, HELD}
     ]
 
 

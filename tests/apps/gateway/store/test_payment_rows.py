@@ -146,7 +146,7 @@ def test_refund_totals_only_grow_and_each_new_one_needs_a_review(database):
     assert actions(database) == ["refunded", "reviewed", "refunded", "chargeback", "refunded"]
 
 
-def test_a_lost_refunded_credit_is_repeated_only_if_lost_debits_have_taken_it_back(database):
+def test_a_lost_refunded_credit_is_repeated_only_with_a_lost_debit(database):
     set_time(database, 100)
     payments, names = Payments(database), ("refunded", "cancelled", "kept")
     lost = [add_credit(database, x, sequence=7, note=f"pi_{x}") for x in names]
@@ -160,8 +160,8 @@ def test_a_lost_refunded_credit_is_repeated_only_if_lost_debits_have_taken_it_ba
         (50, 99, ANN, CANCELLED, set()),
         (50, 201, ANN, CANCELLED, set()),
         (50, 150, BOB, CANCELLED, set()),
-        (49, 100, ANN, CANCELLED, {"refunded", "cancelled"}),
         (1, 200, ANN, "", {"cancelled"}),
+        (1, 100, ANN, "", {"cancelled"}),
     ):
         debit = add_debit(database, str(time_s), amount, time_s, account)
         assert refunds.blocking_failure(database, lost[0]) == failure

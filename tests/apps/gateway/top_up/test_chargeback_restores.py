@@ -73,6 +73,21 @@ async def test_a_refund_that_precedes_its_resent_payment_is_listed(bob, restore_
     assert await bob.after(bob.refund(2_400), paid, paid) == (74, "", [REVIEW])
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "balance"), [(600, 600, 65), (600, 1_200, 60), (600, 2_400, 50)]
+)
+async def test_a_lost_credit_is_repeated_with_its_lost_refund(shop, bob, before, after, balance):
+    bob.intent = "pi_later"
+    amounts = {"amount_total": 2_400, "total_details": {"amount_tax": 400}}
+    paid = event(bob.team.id, id="cs_later", payment_intent=bob.intent, **amounts)
+    async with shop.losing_records():
+        await bob.after(paid, bob.refund(before))
+    await deliver(shop, bob.refund(after))  # before the gateway has repeated anything
+    await asyncio.sleep(300)  # until the lost transfers can no longer be committed
+    await shop.top_ups.retry_pending()
+    assert await bob.after() == (balance, "", [])
+
+
 async def test_a_credit_that_the_ledger_has_lost_is_not_taken_back(shop, bob):
     bob.intent = "pi_later"
     async with shop.losing_records():

@@ -142,16 +142,21 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: TopUpShop):
     for team in (left, leaving):
         members.release(shop.database, team, "")
     await asyncio.gather(top_ups.retry_pending(), shop.top_ups.retry_pending())
-    assert await available(shop, kept, first, second, disputed, short, old) == [40, 0, 7, 50, 0, 42]
+    assert await available(shop, kept, first, second, disputed, short, old) == [
+        40,
+        0,
+        7,
+        50,
+        0,
+        542,
+    ]
     assert sorted(logged(shop, "alert.debit_shortfall")) == [
         ("leaving", 3),
         ("lost", 9),
         ("short", 30),
     ]
     assert len(logged(shop, "customer.debit_repeated")) == 5
-    (alert,) = audit_log.latest(shop.database, audit_log.LOST_CHANGE, 9)
-    assert alert.subject == "old"
-    assert "short by 0.000000008 USD" in alert.text("problem")
+    assert not audit_log.latest(shop.database, audit_log.LOST_CHANGE, 9)
     await top_ups.credit("bank", "5", short.id, 100)
     again = await withdraw(short, RETURN, "1", 40)
     assert (again.amount, again.shortfall, await available(shop, short)) == (10, 30, [100])
@@ -160,6 +165,19 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: TopUpShop):
     if not shop.memory:
         listed = await asyncio.to_thread(run, "top-up", "list", "--dir", shop.settings.directory)
         assert listed["unsettled_debits"] == unsettled
+
+
+@also_in_memory(pytest.mark.extended)
+async def test_a_repeated_debit_is_listed_if_its_credit_was_cancelled(shop: TopUpShop):
+    team, payments = await shop.team("acme", 50), Payments(shop.database)
+    async with shop.losing_records():
+        await shop.top_ups.credit("bank", "1", team.id, 20)
+        await shop.customers.withdraw(team, RETURN, "1", 8)
+    await shop.top_ups.verify()
+    payments.cancel_again("bank", "1")
+    await shop.top_ups.retry_pending()
+    (alert,) = audit_log.latest(shop.database, audit_log.LOST_CHANGE, 9)
+    assert (alert.subject, await available(shop, team)) == ("acme", [42])
 
 
 @also_in_memory(pytest.mark.extended)
