@@ -1,4 +1,4 @@
-"""Keeps customers apart in the prompt cache of vLLM and SGLang.
+"""Keeps customers apart in the prompt cache of vLLM, SGLang, OpenAI and DeepSeek.
 
 Otherwise `cached_tokens`, or the time to the first token, shows a customer whether another has sent
 the same prompt. Other servers get no salt, because a vendor may refuse an unknown field.
@@ -9,6 +9,7 @@ import hmac
 from collections.abc import Callable
 from functools import partial
 from typing import Final
+from urllib.parse import urlsplit
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
@@ -19,6 +20,12 @@ from tallystick_gateway.upstreams.model_list import ServerStatus
 
 _FIELD: Final = "cache_salt"
 _PROGRAMS: Final = frozenset({"vllm", "sglang"})
+# The fields that vendors document for this purpose, by host and API.
+_VENDOR_FIELDS: Final = {
+    ("api.openai.com", "chat/completions"): "prompt_cache_key",
+    ("api.openai.com", "responses"): "prompt_cache_key",
+    ("api.deepseek.com", "chat/completions"): "user_id",
+}
 
 
 class CacheSalts:
@@ -60,6 +67,9 @@ class CacheSalts:
 
     def add_to(self, body: Json, request: Request) -> None:
         """Sets the salt to a keyed hash of the customer, and of any salt that it has sent."""
-        if request.customer and self._takes_salt.get(request.route.upstream):
-            content = request.customer + dumps(body.get(_FIELD))
-            body[_FIELD] = hmac.digest(self.key, content, "sha256").hex()
+        address = request.route.upstream
+        vendors_field = _VENDOR_FIELDS.get((urlsplit(address).netloc, request.api.path))
+        name = _FIELD if self._takes_salt.get(address) else vendors_field
+        if request.customer and name:
+            content = request.customer + dumps(body.get(name))
+            body[name] = hmac.digest(self.key, content, "sha256").hex()

@@ -1,4 +1,4 @@
-"""Each customer has its own part of the prompt cache of vLLM and SGLang."""
+"""Each customer has its own part of the prompt cache of each server that can separate them."""
 
 import asyncio
 import re
@@ -10,6 +10,7 @@ from tests.apps.gateway.customers.conftest import seller  # noqa: F401 - a fixtu
 from tests.apps.gateway.fake_model.modes import MODES
 
 from tallystick_gateway import Gateway, Route, limits
+from tallystick_gateway.apis import APIS, CHAT
 from tallystick_gateway.upstreams.cache_salts import CacheSalts
 from tallystick_gateway.upstreams.model_list import ServerStatus
 
@@ -47,6 +48,25 @@ async def test_another_server_gets_only_the_customers_own_salt(place):
     assert [each.body.get("cache_salt") for each in place.model.asked] == [None, "own"]
 
 
+@pytest.mark.parametrize(
+    ("host", "api", "fields"),
+    [
+        ("api.openai.com", CHAT, ["prompt_cache_key"]),
+        ("api.openai.com", APIS["responses"], ["prompt_cache_key"]),
+        ("api.openai.com", APIS["embeddings"], []),
+        ("api.deepseek.com", CHAT, ["user_id"]),
+        ("api.openai.com.test", CHAT, []),
+    ],
+)
+async def test_a_vendor_gets_the_salt_in_its_own_field(host, api, fields):
+    route, salts = Route(upstream=f"https://{host}/v1", max_output=1), CacheSalts(None)
+    bodies = {b"ann": {}, b"bob": {}}
+    for customer, body in bodies.items():
+        salts.add_to(body, SimpleNamespace(customer=customer, route=route, api=api))
+    assert [*bodies[b"ann"]] == fields
+    assert all(bodies[b"ann"][name] != bodies[b"bob"][name] for name in fields)
+
+
 async def test_a_server_is_identified_after_an_outage_and_stays_so_in_the_next(monkeypatch):
     monkeypatch.setattr(limits, "UPSTREAM_CHECK_CACHE_S", 0)
     route, vllm = Route(upstream="http://a.test/v1", max_output=1), {"vllm"}
@@ -55,7 +75,7 @@ async def test_a_server_is_identified_after_an_outage_and_stays_so_in_the_next(m
     salts, found = CacheSalts(lambda _: asyncio.create_task(asyncio.sleep(0, lists.pop(0)))), []
     for believed_s in (600, 0, 600, 600):
         monkeypatch.setattr(limits, "SERVER_KIND_S", believed_s)
-        await salts.identify(request := SimpleNamespace(customer=b"ann", route=route))
+        await salts.identify(request := SimpleNamespace(customer=b"ann", route=route, api=CHAT))
         await asyncio.sleep(0.01)
         salts.add_to(body := {}, request)
         found.append(bool(body))
