@@ -3,11 +3,13 @@
 import asyncio
 import socket
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from weakref import WeakSet
 
 import aiohttp
 from aiohttp.abc import AbstractStreamWriter, ResolveResult
+from aiohttp.client_proto import ResponseHandler
 from aiohttp.connector import Connection
 from aiohttp.tracing import Trace
 
@@ -53,6 +55,14 @@ class _RestrictedResolver(aiohttp.ThreadedResolver):
         return found
 
 
+class _ResponseHandler(ResponseHandler):
+    def data_received(self, data: bytes) -> None:
+        """After a malformed chunk, aiohttp closes the connection, but lets its reader wait."""
+        super().data_received(data)
+        if self.exception() and self._payload and not self._payload.is_eof():
+            self._payload.set_exception(aiohttp.ClientPayloadError())
+
+
 class _Connector(aiohttp.TCPConnector):
     def __init__(self, networks: frozenset[str] | None, *, keeps_alive: bool) -> None:
         super().__init__(
@@ -61,6 +71,7 @@ class _Connector(aiohttp.TCPConnector):
             keepalive_timeout=limits.UPSTREAM_IDLE_S if keeps_alive else None,
             resolver=None if networks is None else _RestrictedResolver(networks),
         )
+        self._factory = partial(_ResponseHandler, loop=self._loop)
         self._used: WeakSet[object] = WeakSet()
 
     async def connect(
