@@ -1,6 +1,7 @@
 """What a provider gives a hub by joining, what the hub accepts, and how that ends."""
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from tests.apps.gateway.hub.guide_hub import USD, guide
@@ -8,8 +9,9 @@ from tests.apps.gateway.hub.guide_hub import USD, guide
 from tallystick import ConfigurationError, InvalidArgument, KeyStatus, Scope
 from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.billing.payer import ProviderState
+from tallystick_gateway.hub import joining
 from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.hub.joining import join_hub, leave_hub, renew_commission
+from tallystick_gateway.hub.joining import active_keys, join_hub, leave_hub, renew_commission
 from tallystick_gateway.hub.monitor import ProviderMonitor
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
@@ -57,6 +59,24 @@ async def test_a_hub_has_only_the_powers_that_a_provider_last_gave_it(guide, mon
     keys, _, mandates = await powers(guide, a)
     assert (keys, mandates, await guide.spent()) == (set(), [], 0)
     assert await powers(guide, b) == ({Scope.METER}, [10], [1_000])
+
+
+async def test_a_provider_that_has_just_sold_leaves_after_the_next_collection(guide, monkeypatch):
+    def leave(client, lab):
+        def sleep(seconds):
+            if lab.file.signer(lab.file.meter_key).public_key in active_keys(client, lab.owner):
+                waits.append(seconds)
+
+        monkeypatch.setattr(joining, "time", SimpleNamespace(sleep=sleep))
+        leave_hub(client, lab.file, owner=lab.owner)
+
+    (a, b), waits = guide.hub.labs.values(), []
+    hold = await hold_for(guide, a, 700)
+    await guide.client.holds.capture(hold.id, 700, signer=a.owner)
+    await guide.blocking(partial(leave, lab=b))
+    assert not waits
+    await guide.blocking(partial(leave, lab=a))
+    assert sum(waits) > limits.COMMISSION_EVERY_S
 
 
 async def test_a_hub_accepts_only_a_valid_file_and_only_on_request(guide):
