@@ -65,7 +65,12 @@ class Cost:
 
 
 # The rules version that introduced each of these variants.
-_SINCE: Final = {"RESERVE under a mandate": 3, "EXTEND under a mandate": 3}
+_SINCE: Final = {
+    "RESERVE under a mandate": 3,
+    "EXTEND under a mandate": 3,
+    "KEY RENEW": 5,
+    "KEY RENEW of an AUDIT key": 5,
+}
 # The same signers as without a destination, but they write an extra table.
 _CROSSING: Final = tuple(
     replace(row, name=f"{row.name} with a destination", make=make)

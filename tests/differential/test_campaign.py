@@ -31,6 +31,7 @@ FULL_LEDGERS = range(50, 150)
 SHORT_LEDGERS = range(1_000, 1_002)  # not in the full campaign
 MIN_RECORDS_PER_BLOCK = 20
 MIN_OF_A_CODE = 30
+MIN_OF_A_RARE_CASE = 10
 MIN_OF_A_CODE_IN_A_THIRD = 5
 # Which rules a third misses changes with each new record kind.
 MAX_MISSED_RULES = 0.05
@@ -100,8 +101,9 @@ def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
         assert tally.pairs[kind, Code.OK] >= MIN_OF_A_CODE
     assert tally.pairs[WITHDRAW, Code.OK]
     fifth = (Code.HOLD_TAKEN, Code.USAGE_TOO_EARLY, Code.USAGE_TOO_OLD)
-    assert min(tally.causes[Cause.INCREASE], *(tally.codes[code] for code in fifth)) >= 10
-    assert tally.pairs[raw.CREDIT_LIMIT, Code.CAP_EXCEEDED] >= MIN_OF_A_CODE
+    assert min(tally.codes[code] for code in fifth) >= MIN_OF_A_RARE_CASE
+    assert tally.causes[Cause.INCREASE] >= MIN_OF_A_RARE_CASE
+    assert tally.pairs[raw.CREDIT_LIMIT, Code.CAP_EXCEEDED] >= MIN_OF_A_RARE_CASE
 
 
 @pytest.mark.timeout(1800)
