@@ -361,7 +361,9 @@ proto: $(TOOLS_STAMP)
 	@$(BIN)/python -c 'import grpc_tools' 2>/dev/null || \
 		$(BIN)/pip install --quiet -c constraints.txt grpcio-tools
 	@$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=$(PROTO_OUT) \
-		--pyi_out=$(PROTO_OUT) --grpc_python_out=$(PROTO_OUT) $(PROTO_SOURCES)
+		--pyi_out=$(PROTO_OUT) $(PROTO_SOURCES)
+	@$(BIN)/python -m grpc_tools.protoc -Iproto --grpc_python_out=$(PROTO_OUT) \
+		$(filter-out %/peer.proto,$(PROTO_SOURCES))
 	@$(BIN)/python proto/lower_versions.py $(PROTO_OUT)
 
 # The documentation site, in .build/site. A broken link fails the build.

@@ -26,7 +26,8 @@ def _read(directory: Path) -> dict[str, bytes]:
 def test_generated_code_is_current(repository_root: Path, tmp_path: Path) -> None:
     committed = _read(repository_root / "proto" / GENERATED)
     sources = {path.stem for path in (repository_root / "proto" / GENERATED).glob("*.proto")}
-    assert {f"{name}_pb2_grpc.py" for name in sources} <= committed.keys()
+    public = sources - {"peer"}  # nodes exchange raw bytes, and need no stubs
+    assert {f"{name}_pb2_grpc.py" for name in public} <= committed.keys()
     stale = [
         name
         for name, content in _generate(repository_root, tmp_path / "out").items()
