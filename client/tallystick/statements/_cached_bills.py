@@ -3,7 +3,6 @@
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from datetime import date
 from functools import cached_property
 
 from tallystick.reading.posting import Side
@@ -18,7 +17,7 @@ from tallystick.statements._figures import (
     compute_figures,
 )
 from tallystick.statements._sales import read_payers
-from tallystick.statements.bills import NO_MODEL, Bill, _bill_of_sales, purchases_from
+from tallystick.statements.bills import NO_MODEL, Bill, _bill_of_sales
 from tallystick.statements.cache import _corrections, _sums
 from tallystick.statements.cache._tables import Tables
 from tallystick.statements.cache.sqlite_projection import Projection
@@ -89,16 +88,14 @@ class CachedBills:
         purchase from the same owner counts only as a sale.
         """
         by = [Dimension.MODEL] if by_model else []
-        sums = []
-        for account in accounts:
-            # `purchases_from` takes an invoice's keys but ignores their day, hence `date.min`.
-            own = {
-                (date.min, Side.DEBIT, group.provider or b"", group.model or NO_MODEL): made
-                for group, made in self._bought(account, *by).items()
-                if classify_payer(group, self._payers) is Payer.CUSTOMER
-            }
-            sums.append((self.accounts[account], own))
-        return purchases_from(sums)
+        bills = defaultdict[tuple[bytes, _Unit], Bill](Bill)
+        for of in map(self.accounts.__getitem__, accounts):
+            for group, made in self._bought(of.account, *by).items():
+                if classify_payer(group, self._payers) is Payer.CUSTOMER:
+                    bill, model = bills[of.account, (of.unit, of.exponent)], group.model or NO_MODEL
+                    bill.models.setdefault(model, Sum()).add(made)
+                    bill.purchases.setdefault((group.provider or b"", model), Sum()).add(made)
+        return dict(bills)
 
     def sponsored(self, pools: Collection[AccountId]) -> dict[_Unit, int]:
         """Returns what the grants that these accounts funded paid other sellers, less refunds."""

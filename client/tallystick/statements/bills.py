@@ -5,20 +5,12 @@ Payments from the seller's own grants count as a discount. Refunds, disputes and
 the period in which they were booked, not that of the original charge.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from datetime import date, tzinfo
 from typing import Final
 
-from tallystick.reading.posting import Side
 from tallystick.statements._figures import Figures, Group, Payers, Sum, compute_figures
-from tallystick.statements.exports.export_rows import Exported
-from tallystick.statements.exports.invoice import sums_of
-from tallystick_ledger.ids import UnitId
 
-_Unit = tuple[str, int]  # symbol and decimals
-_Sums = Iterable[tuple[Exported, Mapping[tuple[date, Side, bytes, bytes], Sum]]]
 NO_MODEL: Final = b""
 
 
@@ -88,55 +80,3 @@ def _bill_of_sales(sales: Sequence[tuple[Group, Sum]], payers: Payers) -> Bill:
         if line is not made:
             line.add(made)
     return bill
-
-
-def bills_of(
-    exported: Iterable[Exported],
-    zone: tzinfo,
-    payers: Mapping[bytes, bytes],
-    own_grants: Collection[bytes],
-) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns a seller's bills, by customer account and unit, with days defined by `zone`.
-
-    `exported` are the seller's accounts, and `own_grants` those of its own grants. `payers` maps
-    each grant's account to the account whose usage it paid for. A refund to the sponsor of an ended
-    grant is listed under the sponsor: `reports.sums` has each charge's own customer.
-    """
-    return bills_from(((of, sums_of(of, zone)) for of in exported), payers, own_grants)
-
-
-def bills_from(
-    sums: _Sums, payers: Mapping[bytes, bytes], own_grants: Collection[bytes]
-) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns the same as `bills_of`, from each account's sums, which it modifies."""
-    sales = defaultdict[tuple[bytes, _Unit], list[tuple[Group, Sum]]](list)
-    for of, own in sums:
-        for (_, side, source, model), made in own.items():
-            if side is not Side.CREDIT:
-                continue  # skip the seller's own purchases
-            # A grant is never the customer of its share, even if `payers` lacks it.
-            customer = payers.get(source, None if source in own_grants else source)
-            group = Group(UnitId(b""), customer=customer, model=model, counterparty=source)
-            sales[customer or source, (of.unit, of.exponent)].append((group, made))
-    known = Payers(own_accounts={None: own_grants})
-    return {key: _bill_of_sales(lines, known) for key, lines in sales.items()}
-
-
-def purchases_of(exported: Iterable[Exported], zone: tzinfo) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns a buyer's purchases, grouped by the buyer's account and unit.
-
-    Amounts paid by grants are excluded, because they never pass through these accounts.
-    """
-    return purchases_from((of, sums_of(of, zone)) for of in exported)
-
-
-def purchases_from(sums: _Sums) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns the same as `purchases_of`, from each account's sums."""
-    bills: dict[tuple[bytes, _Unit], Bill] = {}
-    for of, own in sums:
-        for (_, side, provider, model), made in own.items():
-            if side is Side.DEBIT:
-                bill = bills.setdefault((of.account, (of.unit, of.exponent)), Bill())
-                bill.models.setdefault(model, Sum()).add(made)
-                bill.purchases.setdefault((provider, model), Sum()).add(made)
-    return bills

@@ -30,7 +30,7 @@ from tallystick.statements.cache._third_parties import ThirdParties, read_third_
 from tallystick.statements.cache.sqlite_projection import Followed, Projection
 from tallystick.statements.exports.csv_files import Reader
 from tallystick.statements.exports.export_rows import Exported, Names
-from tallystick.statements.exports.invoice import _write_labelled
+from tallystick.statements.exports.invoice import write_lines
 from tallystick.texts.timestamps import LAST_NS, in_zone, start_of
 from tallystick_ledger.ids import AccountId, UnitId
 
@@ -44,7 +44,6 @@ __all__ = [
     "charge",
     "charges",
     "check",
-    "invoice_sums",
     "largest",
     "net_amounts",
     "sums",
@@ -310,7 +309,7 @@ def write_invoice_of(
             x for each in both for total in sums(projection, each).values() for x in total.used
         }
         rows = (line for of in accounts if projection.followed(of.account) for line in lines(of))
-        return _write_labelled(path, rows, meters, names, zone, reader)
+        return write_lines(path, rows, meters, names, zone, reader)
 
 
 def _share_label(group: Group, payers: Payers, others: ThirdParties, names: Names) -> str:
@@ -326,22 +325,6 @@ def _share_label(group: Group, payers: Payers, others: ThirdParties, names: Name
         return f"discount for {customer}"
     is_grant = group.counterparty in others.grants  # or else the pool of an ended one
     return f"grant for {customer}" if is_grant else f"sponsor of {customer}"
-
-
-def invoice_sums(
-    projection: Projection, selection: Selection, zone: tzinfo | None, *, by_model: bool = True
-) -> dict[_Line, Sum]:
-    """Returns sums in the form of `invoice.sums_of`, which lists corrections without a model.
-
-    Without a `zone`, all days are added up under `date.min`.
-    """
-    by = [Dimension.MODEL] if by_model else []
-    if zone is not None:
-        by.append(Dimension.DAY)
-    found = defaultdict[_Line, Sum](Sum)
-    for group, total in _billed_sums(projection, selection, *by, zone=zone or UTC).items():
-        found[_line_of(group, selection.side)].add(total)
-    return dict(found)
 
 
 def _line_of(group: Group, side: Side) -> _Line:

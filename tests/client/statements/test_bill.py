@@ -9,11 +9,12 @@ from types import SimpleNamespace
 
 import pytest
 from tests.cli.commands.command_line import Run, at_once, cluster, run
+from tests.client.statements.reference_sums import bills_from
 
 from tallystick import Client
 from tallystick.reading.posting import Side
 from tallystick.statements._figures import Group, Payers, Sum
-from tallystick.statements.bills import NO_MODEL, _bill_of_sales, bills_from
+from tallystick.statements.bills import NO_MODEL, _bill_of_sales
 from tallystick.texts.address_book import load_book
 
 __all__ = ["at_once", "cluster", "run"]  # fixtures

@@ -19,6 +19,7 @@ from tests.client.statements.projections import (
     booked,
     slim,
 )
+from tests.client.statements.reference_sums import invoice_sums
 
 from tallystick.errors import ArchiveUnavailable, ConfigurationError
 from tallystick.reading.posting import Side
@@ -126,7 +127,7 @@ def billed(cache, account=SHOP, zone="Asia/Kathmandu", period=()):
         every = Selection([account], *period, side=side, kinds=list(EntryKind))
         found += [
             reports.sums(cache, every, *Dimension, zone=parse_zone(zone)),
-            list(reports.invoice_sums(cache, every, None).items()),
+            list(invoice_sums(cache, every, None).items()),
             reports.charges(cache, every, limit=1_000),
         ]
     return found

@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 from tests.client.statements.calls import INPUT, LEDGER, OWNER, SHOP, UNIT, Calls
 from tests.client.statements.projections import ACME, BETA, END_NS, booked, slim, write_released
+from tests.client.statements.reference_sums import bills_of, invoice_sums, purchases_of, sums_of
 from tests.client.statements.sample_day import (
     CITY,
     DAY,
@@ -30,11 +31,10 @@ from tallystick.statements._cached_bills import CachedBills
 from tallystick.statements._charges import billed, moved_amounts
 from tallystick.statements._figures import Figures, compute_figures
 from tallystick.statements._sales import largest_customers, read_payers, sums_by_payer
-from tallystick.statements.bills import bills_of, purchases_of
 from tallystick.statements.cache._booking import Batch
 from tallystick.statements.cache.sqlite_projection import Projection
 from tallystick.statements.exports.export_rows import Exported, Names
-from tallystick.statements.exports.invoice import Sum, sums_of
+from tallystick.statements.exports.invoice import Sum
 from tallystick.statements.reports import Dimension, EntryKind, Selection
 from tallystick.statements.statement import Columns
 from tallystick_ledger.records import CaptureSource, ServedUsage
@@ -346,7 +346,7 @@ def test_a_claim_is_no_grant_even_in_a_file_that_stored_it_as_one():
 
 def test_bills_and_invoices_from_postings():
     with booked(Calls(entries=HISTORY)) as full:
-        sold, bought = (reports.invoice_sums(full, Selection([SHOP], side=x), UTC) for x in Side)
+        sold, bought = (invoice_sums(full, Selection([SHOP], side=x), UTC) for x in Side)
         assert sums_of(exported(full, SHOP), UTC) == sold | bought
         bills = bills_of([exported(full, SHOP)], UTC, full.sponsored(SHOP), [DISCOUNT])
         purchases = purchases_of([exported(full, SHOP)], UTC)

@@ -15,13 +15,13 @@ import pytest
 from tests.client.statements.export_samples import MIDYEAR_NS, POSTING, USAGE, exported
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.projections import END_NS, project
+from tests.client.statements.reference_sums import write_invoice
 
 from tallystick.errors import InvalidArgument
 from tallystick.reading.posting import Posting, Side
 from tallystick.statements.exports import csv_files, finops_focus_export
 from tallystick.statements.exports.csv_files import Reader, write_csv, write_usage_csv
 from tallystick.statements.exports.export_rows import Exported, Names
-from tallystick.statements.exports.invoice import write_invoice
 from tallystick.statements.exports.parquet_files import write_parquet
 from tallystick.texts.timestamps import parse_instant, parse_zone
 from tallystick_ledger.ids import SequenceNumber, TimestampNs

@@ -25,6 +25,7 @@ from tests.client.statements.projections import (
     project,
     write_released,
 )
+from tests.client.statements.reference_sums import invoice_sums, sums_of
 
 from tallystick.errors import InvalidArgument
 from tallystick.reading.posting import CHARGES, GIVES_BACK, Side
@@ -33,7 +34,7 @@ from tallystick.statements.cache import sqlite_projection
 from tallystick.statements.cache._booking import Batch
 from tallystick.statements.cache.sqlite_projection import Projection
 from tallystick.statements.exports.export_rows import Exported
-from tallystick.statements.exports.invoice import Sum, sums_of
+from tallystick.statements.exports.invoice import Sum
 from tallystick.statements.reports import Check, Dimension, EntryKind, Group, Selection
 from tallystick.texts.timestamps import in_zone, parse_instant, parse_zone, start_of
 
@@ -68,7 +69,7 @@ def test_sums_equal_statements_and_invoices_from_postings(seed):
                 causes = projection.statement(account, *period).flows["cause"]
                 for side in Side:
                     selection = Selection([account], *period, side)
-                    found = reports.invoice_sums(projection, selection, zone)
+                    found = invoice_sums(projection, selection, zone)
                     assert found == {key: each for key, each in expected.items() if key[1] is side}
                     summed = total(projection, selection, Dimension.CUSTOMER, Dimension.END_USER)
                     back = Side.DEBIT if side is Side.CREDIT else Side.CREDIT
@@ -307,7 +308,7 @@ def contents(projection):
             projection.sponsored(account),
             list(projection.postings(account, 0, END_NS)),
             list(projection.usages(account, 0, END_NS)),
-            [reports.invoice_sums(projection, Selection([account], side=s), None) for s in Side],
+            [invoice_sums(projection, Selection([account], side=s), None) for s in Side],
         )
         for account in projection.accounts()
     ]

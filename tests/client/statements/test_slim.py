@@ -22,6 +22,7 @@ from tests.client.statements.projections import (
     project,
 )
 from tests.client.statements.projections import booked as fully_booked
+from tests.client.statements.reference_sums import invoice_sums
 
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.reading.history import RecordPage
@@ -124,7 +125,7 @@ def all_sums(projection, zone=ZONE):
             reports.sums(projection, replace(sales, customers=[ACME]), Dimension.END_USER),
             reports.net_amounts(projection, sales, Dimension.CUSTOMER),
             reports.largest(projection, sales, Dimension.CUSTOMER, 1),
-            reports.invoice_sums(projection, sales, zone),
+            invoice_sums(projection, sales, zone),
         ]
     return found, projection.followed(SHOP).columns
 

@@ -504,7 +504,7 @@ def _served_usage(conts: bytes, offset: int = 0) -> _Served | None:
 
 
 def _posted_totals(postings: Sequence[Posting]) -> dict[_Line, Any]:
-    """Totals the amounts that one record posted, by the rules of `invoice.sums_of`."""
+    """Totals the amounts that one record posted."""
     lines: dict[_Line, list[int]] = {}
     charges = []
     for each in postings:

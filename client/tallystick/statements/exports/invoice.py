@@ -9,12 +9,10 @@ that was used gets a column, which all providers share.
 
 from collections.abc import Iterable, Mapping
 from datetime import UTC, date, tzinfo
-from itertools import groupby
-from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
-from tallystick.reading.posting import CHARGES, ESTIMATES, GIVES_BACK, Posting, Side
+from tallystick.reading.posting import Side
 from tallystick.statements._figures import Sum
 from tallystick.statements.exports.csv_files import Reader, write_rows
 from tallystick.statements.exports.export_rows import (
@@ -22,47 +20,15 @@ from tallystick.statements.exports.export_rows import (
     Exported,
     Names,
     Row,
-    _without_returned_transfers,
     decimal_text,
 )
-from tallystick.statements.usage import Usage
-from tallystick.texts.timestamps import in_zone
 
-__all__ = ["COLUMNS", "Sum", "by_name", "sums_of", "write_invoice", "write_lines"]
+__all__ = ["COLUMNS", "Sum", "by_name", "write_lines"]
 
 _Key = tuple[date, Side, bytes, bytes]
 
 
-def write_invoice(
-    path: Path,
-    exported: Iterable[Exported],
-    names: Names,
-    *,
-    zone: tzinfo = UTC,
-    reader: Reader = Reader.SPREADSHEET,
-) -> int:
-    """Writes an invoice CSV file, with days defined by `zone`, and returns the number of rows."""
-    made = [(of, sums_of(of, zone)) for of in exported]
-    used = {meter for _, sums in made for each in sums.values() for meter in each.used}
-    lines = ((of, key, sums[key]) for of, sums in made for key in sorted(sums))
-    return write_lines(path, lines, used, names, zone, reader)
-
-
 def write_lines(
-    path: Path,
-    lines: Iterable[tuple[Exported, _Key, Sum]],
-    used: Iterable[bytes],
-    names: Names,
-    zone: tzinfo,
-    reader: Reader,
-) -> int:
-    """Writes an invoice CSV file with a column for each meter in `used`, and returns the number of
-    rows.
-    """
-    return _write_labelled(path, ((*line, "") for line in lines), used, names, zone, reader)
-
-
-def _write_labelled(
     path: Path,
     lines: Iterable[tuple[Exported, _Key, Sum, str]],
     used: Iterable[bytes],
@@ -95,66 +61,6 @@ def by_name(used: Mapping[bytes, int], texts: Mapping[bytes, str]) -> dict[str, 
     for meter, count in used.items():
         found[texts[meter]] = found.get(texts[meter], 0) + count
     return found
-
-
-def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
-    """Totals an account's charges and usage by day, side (debit or credit), counterparty and
-    model.
-    """
-    found: dict[_Key, Sum] = {}
-    opposite: dict[tuple[int, int], bytes] = {}
-    sequences: set[int] = set()  # of the charges that are counted
-    for sequence, of_record in groupby(
-        _without_returned_transfers(of), lambda posting: posting.sequence
-    ):
-        charged: list[tuple[bool, Sum]] = []
-        is_estimate = False
-        for posting in of_record:
-            opposite[posting.sequence, posting.part] = posting.counterparty
-            is_back = posting.cause in GIVES_BACK
-            if not is_back and posting.cause not in CHARGES:
-                continue
-            key = _group_key(posting, posting.counterparty, zone, is_back=is_back)
-            each = found.setdefault(key, Sum())
-            if is_back:
-                each.given_back += posting.amount
-            else:
-                each.charged += posting.amount
-                charged.append((bool(posting.grant), each))
-                if posting.source in ESTIMATES:
-                    each.estimated += posting.amount
-                    is_estimate = True
-        if charged:  # count one charge, even if several sources paid it
-            counted = min(charged, key=itemgetter(0))[1]
-            sequences.add(sequence)
-            counted.charges += 1
-            counted.estimates += is_estimate
-    for usage in of.usages:
-        counterparty = _find_counterparty(of, usage, opposite)
-        each = found.setdefault(_group_key(usage, counterparty, zone), Sum())
-        each.charges += usage.part is None and usage.sequence not in sequences  # a free call
-        sequences.add(usage.sequence)
-        each.used[usage.meter] = each.used.get(usage.meter, 0) + usage.quantity
-    return found
-
-
-def _group_key(
-    entry: Posting | Usage, counterparty: bytes, zone: tzinfo, *, is_back: bool = False
-) -> _Key:
-    # A refund is listed under the side of the original charge.
-    side = entry.side
-    if is_back:
-        side = Side.CREDIT if side is Side.DEBIT else Side.DEBIT
-    return in_zone(entry.timestamp_ns, zone).date(), side, counterparty, entry.model
-
-
-def _find_counterparty(of: Exported, usage: Usage, known: dict[tuple[int, int], bytes]) -> bytes:
-    """Returns the counterparty of the charge that billed a usage entry or, failing that, the
-    counterparty of its hold.
-    """
-    if usage.part is not None and (usage.sequence, usage.part) in known:
-        return known[usage.sequence, usage.part]
-    return of.counterparty(usage.origin) if of.counterparty is not None else b""
 
 
 def _invoice_row(
