@@ -119,12 +119,6 @@ class ClusterLayout:
         nodes = tuple(NodeAddress(**node) for node in content["nodes"])
         return cls(directory, content["origin"], nodes)
 
-    @classmethod
-    def around(cls, node: Path) -> "ClusterLayout | None":
-        """Returns the local cluster that a node directory belongs to, or None."""
-        directory = node.resolve().parent
-        return cls.open(directory) if (directory / CLUSTER_FILE).exists() else None
-
 
 def public_address(layout: ClusterLayout, node: NodeAddress) -> str | None:
     """Returns the client address of a node that listens for other machines, or None."""

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from tallystick_cluster.random_transfers import quantiles
+from tallystick_cluster.latencies import quantiles
 from tallystick_demo.check_results import Check
 from tallystick_demo.leader_outage import Outage
 from tallystick_demo.log_checks import Evidence, run_checks

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from tallystick_cluster.random_transfers import quantiles
+from tallystick_cluster.latencies import quantiles
 from tallystick_loadtests.hardware_probes import Machine, git_commit
 from tallystick_loadtests.plot import plot_sweep
 from tallystick_loadtests.progress import Screen

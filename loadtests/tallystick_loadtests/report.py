@@ -5,7 +5,7 @@ from dataclasses import asdict, dataclass
 from rich.console import Console
 from rich.table import Table
 
-from tallystick_cluster.random_transfers import quantiles
+from tallystick_cluster.latencies import quantiles
 from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.hardware_probes import Machine, git_commit
 from tallystick_loadtests.phase_latencies import PHASES

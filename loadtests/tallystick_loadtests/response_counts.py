@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from tallystick_cluster.random_transfers import OUTCOME_BYTES, UNDECIDED
+from tallystick_cluster.raw_submission import OUTCOME_BYTES, UNDECIDED
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import EnvelopeId

@@ -10,7 +10,7 @@ from tallystick_admin.errors import ClusterError
 from tallystick_cluster.funded_principals import Plan, plan_population
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
-from tallystick_cluster.random_transfers import submit_all
+from tallystick_cluster.raw_submission import submit_all
 from tallystick_ledger.limits import MAX_ENVELOPE_BYTES
 from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.errors import SetupFailedError

@@ -25,6 +25,7 @@ from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.nemesis import AWAY_S, READY_TIMEOUT_S, Kills, recovery
 from tests.campaign.run import Findings, judge, settle
+from tests.cluster.random_transfers import setup_traffic
 
 from tallystick.errors import TallystickError
 from tallystick_admin.errors import ClusterError
@@ -41,7 +42,6 @@ from tallystick_cluster.manage import (
     wait_answer,
 )
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_node.errors import NodeError
 
 _log = logging.getLogger(__name__)

@@ -15,13 +15,14 @@ from typing import Final, Protocol
 import grpc
 from grpc import aio
 from tests.campaign.acknowledgements import AcknowledgementLog
+from tests.cluster.random_transfers import RandomTransfers
 
 from tallystick.async_client import AsyncClient
 from tallystick.errors import Refused
 from tallystick.results import OUTCOME, Receipt
 from tallystick_admin.node_status import DIRECT
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.random_transfers import UNDECIDED, RandomTransfers, async_submitter
+from tallystick_cluster.raw_submission import UNDECIDED, async_submitter
 from tallystick_demo.log_replay import Acknowledgement
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope

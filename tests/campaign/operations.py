@@ -32,12 +32,12 @@ from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.operator_actions import ACTIONS, Operator
 from tests.campaign.run import settle
 from tests.client.relay import Relay
+from tests.cluster.random_transfers import RandomTransfers, setup_traffic
 
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick.transport import nodes
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import stop_nodes
-from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
 from tallystick_demo.log_replay import replay_nodes
 
 _log = logging.getLogger(__name__)

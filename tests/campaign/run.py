@@ -13,6 +13,7 @@ from typing import Final
 from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.clients import RawClient, SdkClient, under_load
 from tests.campaign.nemesis import Kills, Nemesis
+from tests.cluster.random_transfers import setup_traffic
 
 from tallystick_admin.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout, create_cluster
@@ -21,7 +22,6 @@ from tallystick_cluster.manage import (
     start_all,
     stop_nodes,
 )
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.log_replay import replay_nodes
 
 SETTLE_TIMEOUT_S: Final = 60.0

@@ -16,8 +16,9 @@ import grpc
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.campaign.clients import RawClient, under_load
 from tests.cluster.nodes import Nodes, until
+from tests.cluster.random_transfers import RandomTransfers, setup_traffic
 
-from tallystick_cluster.random_transfers import UNDECIDED, RandomTransfers, setup_traffic
+from tallystick_cluster.raw_submission import UNDECIDED
 from tallystick_ledger.codes import Code
 from tallystick_node.fatal_errors import ExitCode
 

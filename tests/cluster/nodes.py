@@ -17,11 +17,12 @@ from grpc import aio
 from tests.campaign.acknowledgements import AcknowledgementLog, compare
 from tests.campaign.clients import RawClient, under_load
 from tests.campaign.run import settle
+from tests.cluster.random_transfers import RandomTransfers
 
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nodes, wait_ready
-from tallystick_cluster.random_transfers import RandomTransfers, submitter
+from tallystick_cluster.raw_submission import submitter
 from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis

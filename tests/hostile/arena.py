@@ -18,10 +18,11 @@ import psutil
 from grpc import aio
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes
+from tests.cluster.random_transfers import Party, RandomTransfers
 
 from tallystick.results import OUTCOME
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import UNDECIDED, Party, RandomTransfers
+from tallystick_cluster.raw_submission import UNDECIDED
 from tallystick_demo.log_replay import Acknowledgement
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, EnvelopeId

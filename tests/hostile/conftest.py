@@ -6,9 +6,8 @@ import grpc
 import pytest
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import nodes_in
+from tests.cluster.random_transfers import setup_traffic
 from tests.hostile.arena import Arena, same_leader
-
-from tallystick_cluster.random_transfers import setup_traffic
 
 
 @pytest.fixture(scope="session")

@@ -10,7 +10,7 @@ from tests.hostile.arena import ANSWER_TIMEOUT_S, MIB, Arena, codes, status_of
 from tests.hostile.forgery import flipped, forged_message, spoilt
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import submitter
+from tallystick_cluster.raw_submission import submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id

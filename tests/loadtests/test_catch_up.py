@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 from tests.cluster.nodes import Nodes, nodes_in, until
+from tests.cluster.random_transfers import setup_traffic
 
 from tallystick_cluster.manage import NodeState
-from tallystick_cluster.random_transfers import setup_traffic, submit_all
+from tallystick_cluster.raw_submission import submit_all
 from tallystick_loadtests import catch_up
 from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
 from tallystick_loadtests.errors import NotCaughtUpError

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tallystick_cluster.random_transfers import quantiles
+from tallystick_cluster.latencies import quantiles
 from tallystick_ledger.codes import Code
 from tallystick_loadtests.errors import InvalidRunError, LoadNotPreparedError
 from tallystick_loadtests.phase_latencies import parse

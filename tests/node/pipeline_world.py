@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from tallystick_core import Kernel, build_block
+from tests.cluster.random_transfers import PARTIES, Party, RandomTransfers
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import PARTIES, Party, RandomTransfers
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId, object_id
 from tallystick_ledger.ids import operator_principal as operator_id_of

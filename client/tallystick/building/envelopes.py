@@ -209,23 +209,3 @@ def split(message: bytes) -> Iterator[bytes]:
         size = envelope_bytes(message, offset)
         yield message[offset : offset + size]
         offset += size
-
-
-def pack(envelopes: Iterable[bytes]) -> Iterator[bytes]:
-    """Packs envelopes, in order, into messages of at most 1 MiB.
-
-    Raises:
-        InvalidArgument: An envelope is larger than 1 MiB.
-    """
-    message: list[bytes] = []
-    size = 0
-    for envelope in envelopes:
-        if len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
-            raise InvalidArgument(f"Envelope too large: {len(envelope)} bytes. The limit is 1 MiB.")
-        if size + len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
-            yield b"".join(message)
-            message, size = [], 0
-        message.append(envelope)
-        size += len(envelope)
-    if message:
-        yield b"".join(message)

@@ -19,7 +19,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, Self
 
-from tallystick_cluster.random_transfers import quantiles
+from tallystick_cluster.latencies import quantiles
 from tallystick_loadtests.baselines.baseline_interface import RunStatistics, parse_version
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,

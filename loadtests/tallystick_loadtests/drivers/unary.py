@@ -10,7 +10,7 @@ from typing import Final
 
 from grpc import aio
 
-from tallystick_cluster.random_transfers import AsyncSubmit, async_submitter
+from tallystick_cluster.raw_submission import AsyncSubmit, async_submitter
 from tallystick_loadtests.connection import LeaderTracker, TargetCluster
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer

@@ -12,7 +12,7 @@ from typing import Final
 
 import grpc
 
-from tallystick_cluster.random_transfers import UNDECIDED, Submit, status_codes, submitter
+from tallystick_cluster.raw_submission import UNDECIDED, Submit, status_codes, submitter
 from tallystick_ledger.codes import Code
 from tallystick_loadtests.connection import CHANNEL_OPTIONS, LeaderTracker, TargetCluster
 from tallystick_loadtests.response_counts import refused_results

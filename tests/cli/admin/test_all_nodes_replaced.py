@@ -11,13 +11,13 @@ from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.run import settle
 from tests.client.whole_command import tallystick
 from tests.cluster.nodes import Nodes
+from tests.cluster.random_transfers import RandomTransfers, setup_traffic
 
 from tallystick import Client, Signer
 from tallystick.profile import write_profile
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
 from tallystick_demo.log_replay import Acknowledgement, replay_nodes
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]

@@ -11,6 +11,7 @@ from tests.campaign.changes import run_changes
 from tests.campaign.clients import SdkClient, under_load
 from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes, until
+from tests.cluster.random_transfers import setup_traffic
 from typer.testing import CliRunner
 
 from tallystick import Client, SigningKey
@@ -22,7 +23,6 @@ from tallystick_cluster.errors import AdditionCancelledError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes, until
+from tests.cluster.random_transfers import setup_traffic
 from typer.testing import CliRunner, Result
 
 from tallystick_cli import app
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes, wait_ready
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.fatal_errors import ExitCode

@@ -8,7 +8,7 @@ from tests.client.fake_node import Manner
 from tests.client.memory_network import in_memory
 
 from tallystick import OutcomeUnknown, Receipt, errors, limits
-from tallystick.building.envelopes import pack, split
+from tallystick.building.envelopes import split
 from tallystick.results import OUTCOME
 from tallystick.transport.bulk_submit_stream import MessageOutcome, status_codes
 from tallystick_ledger.codes import Code
@@ -197,17 +197,12 @@ def test_rejections_before_sequencing_have_no_results() -> None:
     assert list(outcome) == []
 
 
-def test_messages_are_packed_full_and_split_again(full_envelope: bytes) -> None:
+def test_a_message_is_split_into_its_envelopes(full_envelope: bytes) -> None:
     small = full_envelope[:12] + (1).to_bytes(4, "little") + full_envelope[16:384]
-    envelopes = [small] * 5000 + [full_envelope] + [small] * 3
-    messages = list(pack(envelopes))
-    assert [each for message in messages for each in split(message)] == envelopes
-    assert max(map(len, messages)) == 1 << 20
-    assert len(messages) == 4
+    for envelopes in ([small] * 2000, [full_envelope]):
+        assert list(split(b"".join(envelopes))) == envelopes
     with pytest.raises(errors.InvalidArgument):
         list(split(small[:-1]))
-    with pytest.raises(errors.InvalidArgument):
-        list(pack([full_envelope + b"x"]))
 
 
 @pytest.fixture

@@ -16,9 +16,9 @@ from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.campaign.clients import RawClient
 from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
+from tests.cluster.random_transfers import MAX_TRANSFER, RandomTransfers, setup_traffic
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import MAX_TRANSFER, RandomTransfers, setup_traffic
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 

@@ -13,11 +13,11 @@ import pytest
 from grpc import aio
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes, until_async
+from tests.cluster.random_transfers import Party, RandomTransfers, setup_traffic
 
 from tallystick import AsyncClient, Signer
 from tallystick.errors import ConnectionFailed
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import Party, RandomTransfers, setup_traffic
 from tallystick_demo.log_replay import Acknowledgement
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount

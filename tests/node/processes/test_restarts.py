@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import CALL_TIMEOUT_S, Nodes, forget
+from tests.cluster.random_transfers import Party, RandomTransfers, setup_traffic
 
 from tallystick import Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.random_transfers import Party, RandomTransfers, setup_traffic
 from tallystick_demo.log_replay import open_store
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import EnvelopeId

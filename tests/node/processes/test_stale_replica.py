@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes, until
+from tests.cluster.random_transfers import setup_traffic
 
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.consensus.stale_replica import ORIGINAL_FILE
 from tallystick_node.peers.identity import DATABASE_DIRECTORY

@@ -13,10 +13,10 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from tests.client.whole_command import run, tallystick
 from tests.cluster.nodes import Nodes, until
+from tests.cluster.random_transfers import setup_traffic
 
 from tallystick import Client, SigningKey
 from tallystick.errors import AccessDenied
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_node.clients.health import LAST_BACKUP_FILE
 from tallystick_node.clients.health_service import READINESS_SERVICE
 

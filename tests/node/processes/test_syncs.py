@@ -11,8 +11,8 @@ import random
 import pytest
 from tests.campaign.acknowledgements import AcknowledgementLog
 from tests.cluster.nodes import Nodes
+from tests.cluster.random_transfers import setup_traffic
 
-from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_ledger.codes import Code
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

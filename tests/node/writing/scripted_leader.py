@@ -11,10 +11,10 @@ from functools import partial
 import pytest
 from prometheus_client import CollectorRegistry
 from tallystick_core import Admission, Kernel
+from tests.cluster.random_transfers import Party
 from tests.node.pipeline_world import FundedKernel, encoded, make_world
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import Party
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs, new_envelope_id

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 import pytest
 from tallystick_core import cited_sequences
+from tests.cluster.random_transfers import RandomTransfers
 from tests.node.pipeline_world import apply, make_world
 from tests.node.writing.scripted_leader import (
     DAILY_BYTES,
@@ -25,7 +26,6 @@ from tests.node.writing.scripted_leader import (
 from tallystick import errors
 from tallystick.results import Receipt, outcome_of
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import RandomTransfers
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import TimestampNs
