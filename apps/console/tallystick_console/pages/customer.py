@@ -20,9 +20,7 @@ from tallystick_console.pages.forms import (
     amount_field,
     customer_of,
     keys_to_end,
-    rejections,
     stopped_keys,
-    translate,
 )
 from tallystick_console.pages.summaries import (
     BY_PAYER,
@@ -32,6 +30,7 @@ from tallystick_console.pages.summaries import (
     visible_charges,
 )
 from tallystick_console.pages.team import budget_fields
+from tallystick_console.web.rejections import translate
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers.lookup import Customer, Member
 from tallystick_gateway.problems.errors import (
@@ -131,16 +130,14 @@ def change_details(console: ConsoleContext, visit: PageRequest) -> Response:
     display_name, contact = (
         visit.field(name) if visit.is_edited(name) else None for name in ("display_name", "contact")
     )
-    with rejections(visit):
-        console.run(console.customers.edit(customer, display_name=display_name, contact=contact))
+    console.run(console.customers.edit(customer, display_name=display_name, contact=contact))
     return _done(visit)
 
 
 @PAGES.post(f"{_PATH}/limit", Role.SELLER, form_page=customer_page)
 def set_limit(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
-    with rejections(visit):
-        console.run(console.customers.set_limit(customer, budget_fields(console, visit)))
+    console.run(console.customers.set_limit(customer, budget_fields(console, visit)))
     return _done(visit)
 
 
@@ -151,21 +148,20 @@ def credit(console: ConsoleContext, visit: PageRequest) -> Response:
         raise visit.not_found()
     known = (each.payment_id for each in Payments(console.database).credited(customer.id))
     payment = _SOURCE, _payment_id(visit, known), customer.id, amount
-    with rejections(visit):
-        try:
-            done = console.run(console.top_ups.credit(*payment))
-        except CreditPending:
-            return _done(visit, "pending")
-        except CreditHeld:
-            return _done(visit, "held")
-        except CreditConflict:
-            raise Rejected(
-                "This ID was already used for another customer or amount.", "reference"
-            ) from None
-        except InvalidArgument:
-            raise Rejected("An ID has 1 to 128 ASCII characters.", "reference") from None
-        except CreditFailed:
-            raise PageError(visit.gettext("This account cannot receive money."), 409) from None
+    try:
+        done = console.run(console.top_ups.credit(*payment))
+    except CreditPending:
+        return _done(visit, "pending")
+    except CreditHeld:
+        return _done(visit, "held")
+    except CreditConflict:
+        raise Rejected(
+            "This ID was already used for another customer or amount.", "reference"
+        ) from None
+    except InvalidArgument:
+        raise Rejected("An ID has 1 to 128 ASCII characters.", "reference") from None
+    except CreditFailed:
+        raise PageError(visit.gettext("This account cannot receive money."), 409) from None
     return _done(visit, "saved" if done.is_new else "repeated")
 
 
@@ -175,8 +171,7 @@ def debit(console: ConsoleContext, visit: PageRequest) -> Response:
     kind = CHARGEBACK if visit.field("kind") == CHARGEBACK else RETURN
     earlier = {each.id: each for each in debits.of_account(console.database, customer.account)}
     debit_id = _payment_id(visit, earlier)
-    with rejections(visit):
-        done = console.run(console.customers.withdraw(customer, kind, debit_id, amount))
+    done = console.run(console.customers.withdraw(customer, kind, debit_id, amount))
     if debit_id in earlier:
         return _done(visit, "already_taken")
     return _done(visit, "taken" if done.amount == done.requested else "short")
@@ -193,26 +188,23 @@ def _payment_id(visit: PageRequest, known: Iterable[str]) -> str:
 def replace_key(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
     added = added_with(console, visit, console.run(console.customers.first_key(customer)))
-    with rejections(visit):
-        _, secret = console.run(console.customers.replace_key(customer, ends=keys_to_end(visit)))
+    _, secret = console.run(console.customers.replace_key(customer, ends=keys_to_end(visit)))
     return show_customer(console, visit, customer, secret, added)
 
 
 @PAGES.post(f"{_PATH}/pause", Role.SELLER, form_page=customer_page)
 def pause(console: ConsoleContext, visit: PageRequest) -> Response:
     customer, is_paused = _customer(console, visit), not visit.field("resume")
-    with rejections(visit):
-        console.run(console.customers.pause(customer, is_paused=is_paused))
+    console.run(console.customers.pause(customer, is_paused=is_paused))
     return _done(visit)
 
 
 @PAGES.post(f"{_PATH}/close", Role.SELLER, form_page=customer_page)
 def close(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
-    with rejections(visit):
-        if visit.field("name") != customer.name:
-            raise Rejected("Type %(name)s to confirm.", "name", name=customer.name)
-        console.run(console.customers.close(customer))
+    if visit.field("name") != customer.name:
+        raise Rejected("Type %(name)s to confirm.", "name", name=customer.name)
+    console.run(console.customers.close(customer))
     return _done(visit)
 
 
@@ -220,11 +212,10 @@ def close(console: ConsoleContext, visit: PageRequest) -> Response:
 def answer_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
     """The form has the code that the seller saw, because the customer can replace its request."""
     customer, service = _customer(console, visit), console.customers
-    with rejections(visit):
-        if visit.field("decline"):
-            console.run(service.decline_takeover(customer))
-        else:
-            console.run(service.approve_takeover(customer, visit.field("code")))
+    if visit.field("decline"):
+        console.run(service.decline_takeover(customer))
+    else:
+        console.run(service.approve_takeover(customer, visit.field("code")))
     return _done(visit)
 
 

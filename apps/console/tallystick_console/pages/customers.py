@@ -17,7 +17,6 @@ from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.customer import show_customer
 from tallystick_console.pages.customer_types import Standing, read_open_claims, read_standings
-from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.summaries import (
     BY_PAYER,
     SummaryRow,
@@ -151,9 +150,8 @@ def _csv_rows(
 
 @PAGES.post("/customers", Role.SELLER, form_page=customers, shows_secret=True)
 def add(console: ConsoleContext, visit: PageRequest) -> Response:
-    with rejections(visit):
-        limit = {x: y for x, y in budget_fields(console, visit).items() if y is not None}
-        details = CustomerDetails(visit.field("name"), contact=visit.field("contact"), limit=limit)
-        customer, secret = console.run(console.customers.create(details))
+    limit = {x: y for x, y in budget_fields(console, visit).items() if y is not None}
+    details = CustomerDetails(visit.field("name"), contact=visit.field("contact"), limit=limit)
+    customer, secret = console.run(console.customers.create(details))
     console.customers.add_to_address_book(customer)
     return show_customer(console, visit, customer, secret)

@@ -16,13 +16,7 @@ from tallystick.statements.reports import Dimension
 from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.limits import ROWS_PER_PAGE
-from tallystick_console.pages.forms import (
-    added_with,
-    customer_of,
-    keys_to_end,
-    rejections,
-    stopped_keys,
-)
+from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, stopped_keys
 from tallystick_console.pages.summaries import BY_PAYER, summarize_amounts, visible_charges
 from tallystick_console.web.site import LEDGER_UNREACHABLE, PageRequest, Pages
 from tallystick_console.web.text import translatable
@@ -107,7 +101,7 @@ def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
     key = _chosen(console, visit)
     if not key.revoked_at:  # otherwise, its name may now be another key's
         # The key has then stopped, and a gateway later ends its SPEND key on the ledger.
-        with rejections(visit), suppress(*LEDGER_UNREACHABLE):
+        with suppress(*LEDGER_UNREACHABLE):
             console.run(console.customers.revoke(key.name, by=visit.who.actor))
     return visit.redirect(_path(visit), done="revoked")
 
@@ -119,8 +113,7 @@ def rotate(console: ConsoleContext, visit: PageRequest) -> Response:
     if key.revoked_at:
         raise visit.not_found()
     added = added_with(console, visit, key)
-    with rejections(visit):
-        secret = console.rotate(visit, key, keys_to_end(visit))
+    secret = console.rotate(visit, key, keys_to_end(visit))
     return keys(console, visit, secret, added, is_expired=not key.is_valid)
 
 

@@ -18,7 +18,6 @@ from starlette.responses import Response
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.own_prices import show_when_applied
 from tallystick_console.pages.price_fields import (
     METERS,
@@ -35,6 +34,7 @@ from tallystick_console.pages.price_fields import (
     require_price_changes,
 )
 from tallystick_console.pages.servers import servers_page
+from tallystick_console.web.rejections import rejections
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.facts.costs import Cost, Shortfall, read_rates
 from tallystick_gateway.facts.model import ModelFacts, ModelKind
@@ -105,9 +105,8 @@ class _Row:
 def choose_models(console: ConsoleContext, visit: PageRequest) -> Response:
     chosen = {visit.field(name) for name in visit.form if name.startswith("model")} - {""}
     _require_count(visit, len(chosen))
-    with rejections(visit):
-        server = servers.get(console.database, visit.field("server"))
-        route = servers.authorize(console.database, server.base_route)
+    server = servers.get(console.database, visit.field("server"))
+    route = servers.authorize(console.database, server.base_route)
     refresh_lists(console, [route])
     known = [console.facts.find(server.address, name) for name in sorted(chosen)]
     rows = [
@@ -133,8 +132,7 @@ def _price_form(console: ConsoleContext, visit: PageRequest) -> Response:
 
 @PAGES.post("/servers/sell", Role.SELLER, form_page=_price_form, has_file=True)
 def sell_models(console: ConsoleContext, visit: PageRequest) -> Response:
-    with rejections(visit):
-        refresh_lists(console, [servers.get(console.database, visit.field("server")).base_route])
+    refresh_lists(console, [servers.get(console.database, visit.field("server")).base_route])
     rows = _read_rows(console, visit)
     _require_count(visit, len(rows))
     for row in rows:
@@ -159,9 +157,8 @@ def sell_models(console: ConsoleContext, visit: PageRequest) -> Response:
             raise PageError(message, error.status, field=field) from None
     for row in rows:
         _require_complete(visit, row)
-    with rejections(visit):
-        console.models.add(visit.field("server"), models)
-        return show_when_applied(console, visit)
+    console.models.add(visit.field("server"), models)
+    return show_when_applied(console, visit)
 
 
 def _render(console: ConsoleContext, visit: PageRequest, rows: list[_Row]) -> Response:

@@ -11,7 +11,7 @@ from tallystick.prices.meters import BY_LABEL
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import rejections, showing_rejections
+from tallystick_console.pages.forms import showing_rejections
 from tallystick_console.pages.pending_prices import pending_prices
 from tallystick_console.pages.price_fields import (
     METERS,
@@ -94,17 +94,16 @@ def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
         raise PageError(visit.gettext("That threshold has prices already. Change them in its row."))
     prices |= added
     require_price_changes(visit, prices, added)
-    with rejections(visit):
-        route = valid_route(saved_settings(console.settings.directory), model)
-        old, is_confirmed = route.prices or {}, bool(visit.field("confirmed"))
-        new = console.models.clean_prices(prices, has_output=route.max_output > 0)
-        refresh_lists(console, _own_upstreams(console.settings, route))
-        shortfalls = _compare(console, model, route, new).shortfalls
-        cheaper = cheaper_bands(new) - cheaper_bands(old)
-        if (is_confirmed or not (shortfalls or cheaper)) and console.models.set_prices(
-            model, seen, new, is_confirmed=is_confirmed
-        ):
-            return show_when_applied(console, visit)
+    route = valid_route(saved_settings(console.settings.directory), model)
+    old, is_confirmed = route.prices or {}, bool(visit.field("confirmed"))
+    new = console.models.clean_prices(prices, has_output=route.max_output > 0)
+    refresh_lists(console, _own_upstreams(console.settings, route))
+    shortfalls = _compare(console, model, route, new).shortfalls
+    cheaper = cheaper_bands(new) - cheaper_bands(old)
+    if (is_confirmed or not (shortfalls or cheaper)) and console.models.set_prices(
+        model, seen, new, is_confirmed=is_confirmed
+    ):
+        return show_when_applied(console, visit)
     return visit.render(
         "confirm_prices",
         model=model,
@@ -141,9 +140,8 @@ def change_limits(console: ConsoleContext, visit: PageRequest) -> Response:
     }
     buttons = {"max_input": visit.field("offered"), "default_output": visit.field("moderate")}
     values = {name: x for name, x in typed.items() if visit.is_edited(name) or buttons.get(name)}
-    with rejections(visit):
-        console.models.set_limits(visit.form.get("model", ""), values)
-        return show_when_applied(console, visit)
+    console.models.set_limits(visit.form.get("model", ""), values)
+    return show_when_applied(console, visit)
 
 
 @PAGES.post("/own-prices/change", Role.SELLER, form_page=own_prices)
@@ -152,18 +150,16 @@ def change_model(console: ConsoleContext, visit: PageRequest) -> Response:
     actions = {"pause": models.pause, "resume": models.resume, "remove": models.remove}
     if (action := actions.get(visit.field("action"))) is None:
         raise PageError(visit.gettext("Choose what to do with the model."))
-    with rejections(visit):
-        action(visit.form.get("model", ""))
-        return show_when_applied(console, visit)
+    action(visit.form.get("model", ""))
+    return show_when_applied(console, visit)
 
 
 @PAGES.post("/own-prices/test", Role.SELLER, form_page=own_prices)
 def call_model(console: ConsoleContext, visit: PageRequest) -> Response:
     model = visit.form.get("model", "")
-    with rejections(visit):
-        settings = saved_settings(console.settings.directory)
-        own = _own_upstreams(settings, valid_route(settings, model))
-        routes = [servers.authorize(console.database, each) for each in own]
+    settings = saved_settings(console.settings.directory)
+    own = _own_upstreams(settings, valid_route(settings, model))
+    routes = [servers.authorize(console.database, each) for each in own]
     refresh_lists(console, routes)
     samples = {}
     for route in routes:

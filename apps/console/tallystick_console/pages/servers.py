@@ -6,7 +6,7 @@ from starlette.responses import Response
 
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
-from tallystick_console.pages.forms import rejections, showing_rejections
+from tallystick_console.pages.forms import showing_rejections
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.limits import DISCOVERY_S
@@ -55,23 +55,20 @@ def _server_page(console: ConsoleContext, visit: PageRequest, server: servers.Se
 
 @PAGES.post("/servers", Role.SELLER, form_page=servers_page)
 def add_server(console: ConsoleContext, visit: PageRequest) -> Response:
-    with rejections(visit):
-        address = servers.add(console.database, visit.field("address"), visit.field("api_key"))
+    address = servers.add(console.database, visit.field("address"), visit.field("api_key"))
     return visit.redirect("/servers", server=address)
 
 
 @PAGES.post("/servers/change", Role.SELLER, form_page=servers_page)
 def change_server(console: ConsoleContext, visit: PageRequest) -> Response:
     old, address, key = map(visit.field, ("server", "address", "api_key"))
-    with rejections(visit):
-        address = servers.change(console.database, old, address, key)
+    address = servers.change(console.database, old, address, key)
     return visit.redirect("/servers", server=address, done="changed")
 
 
 @PAGES.post("/servers/remove", Role.SELLER, form_page=servers_page)
 def remove_server(console: ConsoleContext, visit: PageRequest) -> Response:
-    with rejections(visit):
-        servers.remove(console.database, visit.field("server"))
+    servers.remove(console.database, visit.field("server"))
     return visit.redirect("/servers", done="removed")
 
 

@@ -9,7 +9,7 @@ from tallystick import TallystickError
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import marking, rejections
+from tallystick_console.pages.forms import marking
 from tallystick_console.web.login_pages import start_session
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
@@ -40,13 +40,12 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
     code, _ = visit.field("code").rpartition("#")[2], visit.gettext
     details = CustomerDetails(visit.field("name"), contact=visit.field("contact"))
     try:
-        with rejections(visit):
-            found = look_up(console.database, console.settings, code)
-            if visit.viewer and visit.viewer.key and visit.viewer.key.account == found.account:
-                return visit.redirect("/keys", again="shown")  # a reload must not replace the key
-            customer, secret, program_secret = console.run(
-                sign_up(console.customers, code, details, visit.field("nonce"))
-            )
+        found = look_up(console.database, console.settings, code)
+        if visit.viewer and visit.viewer.key and visit.viewer.key.account == found.account:
+            return visit.redirect("/keys", again="shown")  # a reload must not replace the key
+        customer, secret, program_secret = console.run(
+            sign_up(console.customers, code, details, visit.field("nonce"))
+        )
     except (CodeNotFound, CodeExpired):
         raise PageError(
             _("This code is invalid or expired. Check it for errors."), 401, field="code"
@@ -88,18 +87,16 @@ def invitations(console: ConsoleContext, visit: PageRequest, link: str = "") -> 
 
 @PAGES.post("/invitations", Role.SELLER, form_page=invitations, shows_secret=True)
 def invite(console: ConsoleContext, visit: PageRequest) -> Response:
-    with rejections(visit):
-        note = clean(visit.field("note"), "note", MAX_NOTE_CHARACTERS)
-        with marking("days"):
-            days = visit.number(visit.field("days"), SIGN_UP_DAYS)
-        _, secret = sign_ups.invite(console.database, note, days)
+    note = clean(visit.field("note"), "note", MAX_NOTE_CHARACTERS)
+    with marking("days"):
+        days = visit.number(visit.field("days"), SIGN_UP_DAYS)
+    _, secret = sign_ups.invite(console.database, note, days)
     return invitations(console, visit, invitation_url(visit.base_url, secret))
 
 
 @PAGES.post("/invitations/revoke", Role.SELLER, form_page=invitations)
 def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
-    with rejections(visit):
-        sign_ups.revoke(console.database, visit.field("invitation"))
+    sign_ups.revoke(console.database, visit.field("invitation"))
     return visit.redirect("/invitations", done="saved")
 
 
@@ -111,8 +108,7 @@ def allow(console: ConsoleContext, visit: PageRequest) -> Response:
         for each in (INVITATIONS, CODES)
         if (visit.field(each) if visit.is_edited(each) else each in allowed)
     ]
-    with rejections(visit):
-        if kinds:
-            console.customers.registrar()
+    if kinds:
+        console.customers.registrar()
     sign_ups.allow(console.database, kinds)
     return visit.redirect("/invitations", done="saved")

@@ -14,7 +14,6 @@ from tallystick.environment import MACHINE
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import IdentityProviderError, PageError
-from tallystick_console.pages.forms import rejections
 from tallystick_console.web.login_pages import enter, set_cookie
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers import people
@@ -61,14 +60,13 @@ def finish(console: ConsoleContext, visit: PageRequest) -> Response:
         claims = provider.claims(_callback_url(visit), flow, visit.query("code"))
     if count_call(console.database, f"oidc {state}", limits.OIDC_REPLAY_S)[0] > 1:
         raise stale
-    with rejections(visit):
-        person = Person.of(claims, provider.settings)
-        with acting_as(f"oidc:{person.title.removeprefix('oidc:')}"):
-            access = people.access_of(person, provider.settings, console.database)
-            people.end_lost_sessions(console.customers, person, access)
-            if provider.settings.groups_claim not in claims:
-                raise _no_groups_error(visit, provider.settings, claims)
-            response = _log_in(console, visit, person, access, flow.partition(".")[2])
+    person = Person.of(claims, provider.settings)
+    with acting_as(f"oidc:{person.title.removeprefix('oidc:')}"):
+        access = people.access_of(person, provider.settings, console.database)
+        people.end_lost_sessions(console.customers, person, access)
+        if provider.settings.groups_claim not in claims:
+            raise _no_groups_error(visit, provider.settings, claims)
+        response = _log_in(console, visit, person, access, flow.partition(".")[2])
     set_cookie(visit, response, "", _COOKIE)
     return response
 

@@ -20,13 +20,7 @@ from tallystick.texts.timestamps import format_instant, parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
-from tallystick_console.pages.forms import (
-    added_with,
-    customer_of,
-    keys_to_end,
-    rejections,
-    stopped_keys,
-)
+from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, stopped_keys
 from tallystick_console.pages.summaries import BY_PAYER, SummaryRow, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
@@ -117,10 +111,9 @@ def team_csv(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.post("/team/members", *_ROLES, form_page=team_page, shows_secret=True)
 def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, fields = _team(console, visit), {name: visit.field(name) for name in visit.form}
-    with rejections(visit):
-        member = read_member(fields, console.customers.amounts, team.zone)
-        _require_usable(console, member.restrictions)
-        ((_, secret),) = console.run(console.customers.add(team, [member], by=visit.who.actor))
+    member = read_member(fields, console.customers.amounts, team.zone)
+    _require_usable(console, member.restrictions)
+    ((_, secret),) = console.run(console.customers.add(team, [member], by=visit.who.actor))
     return team_page(console, visit, secret)
 
 
@@ -128,18 +121,17 @@ def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
 def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
     """The field `file` has a file's bytes in Base64, and `table` pasted text."""
     team = _team(console, visit)
-    with rejections(visit):
-        try:
-            data = base64.b64decode(visit.field("file")) or visit.form.get("table", "").encode()
-            text = decode(data)
-        except (InvalidArgument, binascii.Error, ValueError):
-            raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
-        is_small = text.count("\n") + text.count("\t") <= limits.MAX_REDISPLAYED_CELLS
-        visit.form = {**visit.form, "table": text if is_small else ""}  # to correct an error
-        hides_people = people.has_single_sign_on(console.customers, team)
-        staff, added = console.run(
-            import_staff(console.customers, team, text, visit.who.actor, hides_people=hides_people)
-        )
+    try:
+        data = base64.b64decode(visit.field("file")) or visit.form.get("table", "").encode()
+        text = decode(data)
+    except (InvalidArgument, binascii.Error, ValueError):
+        raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
+    is_small = text.count("\n") + text.count("\t") <= limits.MAX_REDISPLAYED_CELLS
+    visit.form = {**visit.form, "table": text if is_small else ""}  # to correct an error
+    hides_people = people.has_single_sign_on(console.customers, team)
+    staff, added = console.run(
+        import_staff(console.customers, team, text, visit.who.actor, hides_people=hides_people)
+    )
     if len(added) == len(staff.members) == 1:
         return team_page(console, visit, added[0]["api_key"], staff)
     secrets = _csv((for_csv(key["member"]), key["api_key"]) for key in added)
@@ -149,16 +141,14 @@ def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.post("/team/default", *_ROLES, form_page=team_page)
 def set_default(console: ConsoleContext, visit: PageRequest) -> Response:
     team = _team(console, visit)
-    with rejections(visit):
-        console.run(console.customers.set_default_budget(team, budget_fields(console, visit)))
+    console.run(console.customers.set_default_budget(team, budget_fields(console, visit)))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
 @PAGES.post("/team/takeover", Role.CUSTOMER, form_page=team_page)
 def request_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
     team = _team(console, visit)
-    with rejections(visit):
-        console.run(console.customers.request_takeover(team, visit.field("code")))
+    console.run(console.customers.request_takeover(team, visit.field("code")))
     return visit.redirect("/team", done="saved")
 
 
@@ -187,10 +177,9 @@ def member_page(
 @PAGES.post("/team/member", *_ROLES, form_page=member_page)
 def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
-    with rejections(visit):
-        budget = _changed_budget(console, visit, team, key) if team.is_managed else {}
-        wanted = _changed_restrictions(visit, team, key)
-        console.run(console.customers.change(team, key.member_id, budget, wanted, visit.who.actor))
+    budget = _changed_budget(console, visit, team, key) if team.is_managed else {}
+    wanted = _changed_restrictions(visit, team, key)
+    console.run(console.customers.change(team, key.member_id, budget, wanted, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
@@ -198,16 +187,14 @@ def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
 def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
     _, key = _member(console, visit)
     added = added_with(console, visit, key)
-    with rejections(visit):
-        secret = console.rotate(visit, key, keys_to_end(visit))
+    secret = console.rotate(visit, key, keys_to_end(visit))
     return member_page(console, visit, secret, added)
 
 
 @PAGES.post("/team/member/remove", *_ROLES, form_page=member_page)
 def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
-    with rejections(visit):
-        console.run(console.customers.remove(team, key.member_id, by=visit.who.actor))
+    console.run(console.customers.remove(team, key.member_id, by=visit.who.actor))
     return visit.redirect("/team", done="removed", **_query(visit, team))
 
 
@@ -218,20 +205,18 @@ def remove_members(console: ConsoleContext, visit: PageRequest) -> Response:
     """
     team = _team(console, visit)
     keys = console.lookup.keys_of(team).values()
-    with rejections(visit):
-        chosen = visit.form.keys() & {key.member_id for key in keys if not key.revoked_at}
-        if not chosen:
-            raise Rejected("No member is ticked.")
-        for member in sorted(chosen):
-            console.run(console.customers.remove(team, member, by=visit.who.actor))
+    chosen = visit.form.keys() & {key.member_id for key in keys if not key.revoked_at}
+    if not chosen:
+        raise Rejected("No member is ticked.")
+    for member in sorted(chosen):
+        console.run(console.customers.remove(team, member, by=visit.who.actor))
     return visit.redirect("/team", done="removed", **_query(visit, team))
 
 
 @PAGES.post("/team/member/unlink", *_ROLES, form_page=member_page)
 def unlink_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
-    with rejections(visit):
-        people.unlink(console.customers, key, visit.who.actor)
+    people.unlink(console.customers, key, visit.who.actor)
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
@@ -242,8 +227,7 @@ def set_acts_for(console: ConsoleContext, visit: PageRequest) -> Response:
     if source == "header":
         source = HEADER_PREFIX + visit.field("header")
     if visit.is_edited("source") or visit.is_edited("header"):
-        with rejections(visit):
-            console.run(console.customers.set_acts_for(key, source, {}, visit.who.actor))
+        console.run(console.customers.set_acts_for(key, source, {}, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 

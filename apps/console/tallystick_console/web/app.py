@@ -38,6 +38,7 @@ from tallystick.statements.internal import OldChargesUnreadable
 from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
+from tallystick_console.web.rejections import rejections
 from tallystick_console.web.repeated_forms import run_once
 from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, PageRequest, Site, Viewer
 from tallystick_gateway.isolation.fairness import RateLimit
@@ -201,7 +202,7 @@ class ConsoleApp:
 
     def _respond(self, page: Page[Any], visit: PageRequest) -> Response:
         try:
-            with acting_as(_actor(visit.viewer)):
+            with acting_as(_actor(visit.viewer)), rejections(visit):
                 return run_once(page, visit, partial(page.handler, self._context, visit))
         except TallystickError as error:
             if page.form_page is None:
