@@ -176,13 +176,6 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             await asyncio.wait(self._ending)
         await self._stack.aclose()
 
-    def user(self, api_key: str) -> dict[str, object]:
-        """Like `find_user`, but blocks while it asks the database."""
-        found = self._opened and self._opened.keys.payer(api_key)
-        if not found:
-            raise HTTPException(401, refusals.unauthorized().message)
-        return {"api_key": api_key, "key_alias": found[0]}
-
     async def find_user(self, api_key: str) -> dict[str, object]:
         """Returns the LiteLLM user for a gateway API key. Used by LiteLLM proxies that have no
         database.

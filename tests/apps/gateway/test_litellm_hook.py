@@ -214,9 +214,10 @@ async def test_only_the_gateways_keys_can_pay(
     hook: ModuleType, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(hook, place) as proxy:
-        assert proxy.budgets.user(place.api_key) == {"api_key": place.api_key, "key_alias": "ann"}
+        user = await proxy.budgets.find_user(place.api_key)
+        assert user == {"api_key": place.api_key, "key_alias": "ann"}
         with pytest.raises(hook.HTTPException, match="401: This API key"):
-            proxy.budgets.user("sk-tally-other")
+            await proxy.budgets.find_user("sk-tally-other")
         monkeypatch.setattr(hook, "budgets", proxy.budgets)
         chat, health, queue = (
             SimpleNamespace(scope={"path": f"/ai{path}", "root_path": "/ai/"})

@@ -46,7 +46,7 @@ from tallystick.reading.whole_calls import spread_refund
 from tallystick_gateway import limits
 from tallystick_gateway.billing.late_captures import LateCapture, read_payments
 from tallystick_gateway.billing.payer import Payee, Payer, read_claims
-from tallystick_gateway.store import customers, late_captures, members
+from tallystick_gateway.store import late_captures, members
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_ledger.ids import NS_PER_S
 
@@ -288,14 +288,9 @@ class Claims:
 
         Returns `(None, 0)` if the gateway has no working OWNER key for the account.
         """
-        database = self._database.blocking
-
-        def read_owner() -> Signer | None:
-            customer = customers.find(database, account.hex())
-            seeds = members.owner_seeds(database, account)
-            return members.signer_of(customer, seeds[0]) if customer and seeds else None
-
-        if owner := await self._database.run(read_owner):
+        read = partial(members.owners, self._database.blocking, account.hex())
+        if owners := await self._database.run(read):
+            owner = owners[0]
             with suppress(AccessDenied):  # the customer has just taken its account over
                 row = await self._client.accounts.get(account, signer=owner)
                 return owner, 0 if row is None or row.is_frozen else row.available

@@ -32,38 +32,11 @@ from math import ceil
 from types import MappingProxyType
 from typing import Final
 
-from tallystick import ClaimOpen, ConfigurationError, TallystickError, Unpriced
+from tallystick import ClaimOpen, TallystickError, Unpriced
+from tallystick import ConfigurationError as ConfigurationError  # noqa: PLC0414 - re-exported
 from tallystick.prices.errors import UnpricedReason
 from tallystick_gateway import limits
 from tallystick_gateway.problems.server_faults import ServerFault, VendorLimit
-
-__all__ = [
-    "ApiError",
-    "CodeExpired",
-    "CodeNotFound",
-    "CodeRefused",
-    "CodeUsed",
-    "ConfigurationError",
-    "CreditConflict",
-    "CreditFailed",
-    "CreditPending",
-    "DatabaseUnavailable",
-    "FloatExhausted",
-    "FundsBusy",
-    "JournalFull",
-    "MemoryBusy",
-    "NameTaken",
-    "NotFound",
-    "PaymentRefused",
-    "PaymentRequired",
-    "Throttled",
-    "UpstreamError",
-    "drop_frames",
-    "invalid_request",
-    "log_bug",
-    "log_failure",
-    "malformed_response",
-]
 
 _NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
 _OPENAI_TYPES: Final = {402: "insufficient_quota", 429: "requests"}

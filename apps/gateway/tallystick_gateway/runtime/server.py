@@ -19,7 +19,6 @@ import socket
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
-from types import TracebackType
 from typing import Final, Self, cast
 
 import uvicorn
@@ -139,12 +138,7 @@ class Gateway:
         self.admin_url = origin + PREFIX
         stack.push_async_callback(server.stop)
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Stops the gateway, and charges for the calls that it has served."""
         await self._stack.aclose()
 

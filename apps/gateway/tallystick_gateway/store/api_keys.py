@@ -345,10 +345,6 @@ class ApiKeys:
             found |= {x.key.name: x.key for x in key_rows.load(self.database, newest.values())}
         return [*found.values()]
 
-    def is_spend_key_used(self, key: ApiKey) -> bool:
-        """Whether an API key that is not revoked has the same SPEND key."""
-        return members.is_in_use(self.database, key.spend_key)
-
     def signer(self, key: ApiKey) -> Signer | None:
         """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
         mandates.

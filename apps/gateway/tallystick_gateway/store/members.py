@@ -256,6 +256,13 @@ def owner_seeds(database: Database, account: AccountId | str) -> list[bytes]:
     return [*_split_seeds(sealed)]
 
 
+def owners(database: Database, account: str) -> list[Signer]:
+    """Returns the signers of `owner_seeds`."""
+    customer = customers.find(database, account)
+    seeds = owner_seeds(database, account)
+    return [signer_of(customer, seed) for seed in seeds] if customer else []
+
+
 def save_owner(
     database: Database, change: WriteTransaction, account: str, *keys: SigningKey
 ) -> None:

@@ -96,9 +96,7 @@ class Chargebacks:
             await to_thread(self._alert, kind, step.id, credit, due - taken)
 
     def _owner(self, credit: Credit) -> Signer | None:
-        customer = customers.find(self.database, credit.account.hex())
-        seeds = members.owner_seeds(self.database, credit.account.hex())
-        return members.signer_of(customer, seeds[0]) if customer and seeds else None
+        return next(iter(members.owners(self.database, credit.account.hex())), None)
 
     async def _may_be_taken(self, step: Step, credit: Credit) -> bool:
         """Whether another debit may have taken this money, and the gateway has not begun to."""

@@ -134,7 +134,7 @@ class Debits:
         """Completes a debit unless its account is `waiting`, or else adds the account to those."""
         if debit.account in waiting:
             return
-        owners = await to_thread(self._owners, debit)
+        owners = await to_thread(members.owners, self._database, debit.account)
         try:
             with suppress(Rejected, RecordRefused):
                 await self._complete(debit, owners[0] if owners else None)
@@ -327,12 +327,6 @@ class Debits:
             _LOG.warning("%s has failed. %s", debit.name, reason.message)
             raise reason
 
-    def _owners(self, debit: Debit) -> list[Signer]:
-        """Returns the customer's OWNER key, and its successor during a rotation."""
-        customer = customers.find(self._database, debit.account)
-        seeds = members.owner_seeds(self._database, debit.account)
-        return [members.signer_of(customer, seed) for seed in seeds] if customer else []
-
     async def _controls(self, debit: Debit, owner: Signer) -> bool:
         """Returns False if a restore has also lost the customer, or its present key."""
         if not (debit.epoch or debit.may_be_lost):
@@ -341,7 +335,8 @@ class Debits:
             await self._available(debit, owner)
         except AccessDenied:
             await self._client.accounts.get(self._settings.account)  # raises if all keys are denied
-            if [x.public_key for x in await to_thread(self._owners, debit)] != [owner.public_key]:
+            owners = await to_thread(members.owners, self._database, debit.account)
+            if [x.public_key for x in owners] != [owner.public_key]:
                 raise
             return False
         return True

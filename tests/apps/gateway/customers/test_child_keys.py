@@ -12,6 +12,7 @@ from tests.apps.gateway.prepared_database import copy_empty_database
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
 from tallystick_gateway.problems.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.store import members
 
 _OWNER = PrincipalId(b"p" * 16)
 _PAYER = Payer(AccountId(b"a" * 16), _OWNER, Signer(SigningKey(b"s" * 32), _OWNER))
@@ -81,10 +82,10 @@ def test_child_key_labels_and_counts_are_limited(keys, monkeypatch):
 
 def test_spend_key_is_revoked_only_with_the_parent_key(keys):
     first, second = _child(keys, "a"), _child(keys, "b")
-    assert keys.is_spend_key_used(keys.revoke(first.name))
+    assert members.is_in_use(keys.database, keys.revoke(first.name).spend_key)
     assert [x.is_valid for x in keys.all()] == [True, False, True]
     old = keys.revoke("ann")
-    assert not keys.is_spend_key_used(second)
+    assert not members.is_in_use(keys.database, second.spend_key)
 
     keys.make("ann", _PAYER)
     assert keys.children(keys.get("ann")) == []

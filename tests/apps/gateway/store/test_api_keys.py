@@ -89,7 +89,8 @@ def test_a_copy_has_its_originals_terms_and_keeps_its_spend_key_in_use(keys):
     keys.make_copy("third", "rival")
     assert (keys.get("second").regions, keys.get("second").rate_limit) == (("eu",), 7)
     assert (keys.get("third").models, keys.get("third").is_lead) == (("a",), False)
-    assert [keys.is_spend_key_used(keys.revoke(x)) for x in ("solo", "second")] == [True, False]
+    assert members.is_in_use(keys.database, keys.revoke("solo").spend_key)
+    assert not members.is_in_use(keys.database, keys.revoke("second").spend_key)
     keys.make("again", keys.payer_of("solo"))
     assert is_active(keys, "solo")
 

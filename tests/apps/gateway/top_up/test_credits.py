@@ -35,7 +35,8 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.maintenance import back_up, restore
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.schema import CREDITS, FLOAT_TRANSFERS, METADATA
-from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, service
+from tallystick_gateway.top_up import TopUps, float_account, service
+from tallystick_gateway.top_up.service import FloatStatus
 
 
 @also_in_memory(pytest.mark.thorough)
