@@ -23,6 +23,7 @@ from tallystick import (
     InvalidArgument,
     KeyRefused,
     KeyStatus,
+    Kind,
     LimitOf,
     MandateId,
     NameKind,
@@ -34,7 +35,6 @@ from tallystick import (
     SigningKey,
 )
 from tallystick.environment import MACHINE
-from tallystick.reading.whole_calls import HOLD_PAYMENTS
 from tallystick.renewals.mandates import Terms, renew_mandate
 from tallystick.resources.price_lists import NO_CARD
 from tallystick.statements.commission import FEE_METER, FEE_MODEL, fee_rate
@@ -235,7 +235,7 @@ def leave_hub(client: Client, file: ProviderFile, *, owner: Signer) -> int:
         raise InvalidArgument(f"The signing key does not belong to the provider {file.name}.")
     wait_s = limits.COMMISSION_EVERY_S + limits.CLOCK_MARGIN_S
     since_ns = client.now_ns() - int(wait_s * 10**9)
-    sales = HistoryFilter(HOLD_PAYMENTS, Outcome.EXECUTED, since_ns=since_ns)
+    sales = HistoryFilter((Kind.CAPTURE, Kind.PAY_CLAIM), Outcome.EXECUTED, since_ns=since_ns)
     if file.fee_card and client.history.page(file.account_id, wanted=sales, signer=owner).records:
         time.sleep(wait_s)  # until the hub has collected their commission
     for seed in filter(None, (file.meter_key, file.price_key)):

@@ -71,7 +71,7 @@ class _Connector(aiohttp.TCPConnector):
             keepalive_timeout=limits.UPSTREAM_IDLE_S if keeps_alive else None,
             resolver=None if networks is None else _RestrictedResolver(networks),
         )
-        self._factory = partial(_ResponseHandler, loop=self._loop)
+        self._factory = partial(_ResponseHandler, loop=self._loop)  # type: ignore[assignment]
         self._used: WeakSet[object] = WeakSet()
 
     async def connect(
