@@ -40,7 +40,6 @@ class Outcome:
         partly: For each other message, the indexes of its acknowledged envelopes.
         ids: Ids of the acknowledged envelopes that the SDK created.
         elapsed_s: Time from the first message to the last response.
-        interruptions: Number of resent messages and reopened streams.
         rows_per_cpu_s: The rows that each kind of batch takes per second of the client's CPU time.
     """
 
@@ -53,7 +52,6 @@ class Outcome:
     partly: dict[int, list[int]] = field(default_factory=dict)
     ids: list[EnvelopeId] = field(default_factory=list)
     elapsed_s: float = 0.0
-    interruptions: int = 0
     rows_per_cpu_s: dict[str, int] | None = None
 
     @property

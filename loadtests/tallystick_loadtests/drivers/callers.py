@@ -65,7 +65,6 @@ class CallerDriver:
                 outcome.refused_envelopes += 1
             except TallystickError:
                 outcome.refused_envelopes += 1
-                outcome.interruptions += 1
             else:
                 outcome.ok_records += 1
                 outcome.envelopes += 1

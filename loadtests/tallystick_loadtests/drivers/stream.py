@@ -50,7 +50,6 @@ class StreamDriver:
                 complete = await self._run_stream(submit_stream(channel), pacer)
             if complete:
                 break
-            self.outcome.interruptions += 1
             self._again.extendleft(reversed(self._under_way))
             self._under_way.clear()
             await asyncio.sleep(self._leader.on_failure(self._hint))

@@ -65,6 +65,5 @@ class UnaryDriver:
                     if outcome.take(answer, position, (time.perf_counter() - since_s) * 1000):
                         break
                     hint = answer.leader
-                outcome.interruptions += 1
                 if self._leader.address == address:  # no other worker has switched nodes yet
                     await asyncio.sleep(self._leader.on_failure(hint))
