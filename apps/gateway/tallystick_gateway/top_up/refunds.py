@@ -144,10 +144,20 @@ def blocking_failure(database: Database, credit: Credit) -> str:
     else:
         intents = filter(None, map(intent_of, Payments(database).duplicates_of(credit)))
         failure = CANCELLED if any(failure_of(database, x) == CANCELLED for x in intents) else ""
-    return "" if failure and was_lost_with_debit(database, credit) else failure
+    return "" if failure and _was_lost_with_debit(database, credit) else failure
 
 
-def was_lost_with_debit(database: Database, credit: Credit) -> bool:
+def awaits_repeat(database: Database, unpaid: list[Credit]) -> bool:
+    """Whether a lost payment may be credited again despite its refunds. These must wait for that
+    credit, or they would take nothing back.
+    """
+    return any(
+        credit.failure not in {CANCELLED, HELD} and _was_lost_with_debit(database, credit)
+        for credit in unpaid
+    )
+
+
+def _was_lost_with_debit(database: Database, credit: Credit) -> bool:
     """Whether a restore of the ledger has lost both a credit and a later debit. That is repeated,
     so the customer would pay for the refund twice unless the credit is repeated too.
     """

@@ -215,12 +215,11 @@ class TopUps:
         await self._history.recheck(RECHECK_TIMEOUT_S)  # a credit that is lost is not taken back
         for credit in await asyncio.to_thread(self._payments_of, intent):
             await self._apply_blocking_failure(credit)
-            is_lost = partial(refunds.was_lost_with_debit, self._database, credit)
-            if credit.status == "pending" and await asyncio.to_thread(is_lost):
-                with suppress(CreditFailed, CreditConflict):
-                    await self._complete(credit)  # first, or the refund would take nothing back
         found = await asyncio.to_thread(self._payments_of, intent)
-        await self._chargebacks.settle(intent, found[-1] if found and found[-1].sequence else None)
+        if found and found[-1].sequence:
+            await self._chargebacks.settle(intent, found[-1])
+        elif not await asyncio.to_thread(refunds.awaits_repeat, self._database, found):
+            await self._chargebacks.settle(intent, None)
         return found
 
     async def _retry_refunds(self) -> None:

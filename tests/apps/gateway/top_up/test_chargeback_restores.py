@@ -88,6 +88,22 @@ async def test_a_lost_credit_is_repeated_with_its_lost_refund(shop, bob, before,
     assert await bob.after() == (balance, "", [])
 
 
+async def test_a_refund_waits_for_a_lost_credit_that_cannot_be_repeated_yet(shop, bob):
+    bob.intent = "pi_later"
+    amounts = {"amount_total": 2_400, "total_details": {"amount_tax": 400}}
+    async with shop.losing_records():
+        await bob.after(event(bob.team.id, id="cs_later", payment_intent=bob.intent, **amounts))
+        await bob.after(bob.refund(600))
+    await shop.client.accounts.freeze(bob.team.id, signer=await bob.owner())
+    await asyncio.sleep(300)  # until the lost transfers can no longer be committed
+    await shop.top_ups.retry_pending()  # the credit fails, and the debit is a shortfall of 5
+    await bob.after(bob.refund(2_400))
+    await shop.client.accounts.unfreeze(bob.team.id, signer=await bob.owner())
+    await shop.top_ups.credit("stripe", "cs_later", bob.team.id, 20 * USD)
+    await shop.top_ups.retry_pending()
+    assert await bob.after() == (55, "", [])
+
+
 async def test_a_credit_that_the_ledger_has_lost_is_not_taken_back(shop, bob):
     bob.intent = "pi_later"
     async with shop.losing_records():
