@@ -55,6 +55,7 @@ from tallystick_gateway.problems.errors import (
     JournalFull,
     invalid_request,
     log_failure,
+    malformed_response,
 )
 from tallystick_gateway.routing.plan import Caller
 from tallystick_gateway.runtime import replicas
@@ -254,7 +255,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         output that was sent. A stream may be buffered: see `billing/savings.py`.
 
         Raises:
-            Refusal: No money is on hold for it, or the journal cannot be written.
+            Refusal: No money is on hold for it, it does not end, or the journal cannot be written.
         """
         del user_api_key_dict
         call = self._take(request_data)
@@ -268,7 +269,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
                 if is_output and not (paid.is_within_hold or await paid.grow_hold()):
                     raise refusals.payment_required("insufficient_funds", _OUTGROWN)
                 if tracker.is_runaway:
-                    return
+                    raise malformed_response()
                 if is_buffered:
                     buffer.append(part)
                     continue

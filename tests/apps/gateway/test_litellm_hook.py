@@ -12,6 +12,8 @@ from tests.apps.gateway.waiting import until
 
 from tallystick import CaptureSource
 from tallystick_gateway import ApiKeys, Restrictions, limits
+from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.billing.savings import Savings
 
 __all__ = ["hook"]  # fixtures
 
@@ -85,6 +87,16 @@ async def test_a_stream_beyond_its_cap_is_charged_or_stopped(
             await anext(stream)
         with pytest.raises(hook.Refusal, match="insufficient_funds"):
             await anext(stream)
+
+
+@pytest.mark.parametrize("is_buffered", [False, True])
+async def test_a_runaway_stream_ends_with_an_error(hook, place, monkeypatch, is_buffered):
+    monkeypatch.setattr(Savings, "exceed_allowance", lambda *_: is_buffered)
+    monkeypatch.setattr(UsageTracker, "is_runaway", property(lambda x: x.output_tokens > 4))
+    async with running(hook, place) as proxy:
+        with pytest.raises(hook.Refusal) as caught:
+            _ = [part async for part in proxy.stream(await proxy.ask(), 8)]
+    assert (caught.value.status_code, bool(place.charged)) == (502, not is_buffered)
 
 
 async def test_litellm_gets_only_the_rebuilt_request(hook: ModuleType, place: Place) -> None:
