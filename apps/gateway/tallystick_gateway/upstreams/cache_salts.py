@@ -68,7 +68,8 @@ class CacheSalts:
     def add_to(self, body: Json, request: Request) -> None:
         """Sets the salt to a keyed hash of the customer, and of any salt that it has sent."""
         address = request.route.upstream
-        vendors_field = _VENDOR_FIELDS.get((urlsplit(address).netloc, request.api.path))
+        domain = ".".join((urlsplit(address).hostname or "").split(".")[-3:])  # without a region
+        vendors_field = _VENDOR_FIELDS.get((domain, request.api.path))
         name = _FIELD if self._takes_salt.get(address) else vendors_field
         if request.customer and name:
             content = request.customer + dumps(body.get(name))
