@@ -226,8 +226,17 @@ def renew_commission(
     return renew_mandate(client, old, terms, _MANDATE_S * 10**9, owner).id, amount
 
 
-def leave_hub(client: Client, file: ProviderFile, *, owner: Signer) -> int:
+def leave_hub(
+    client: Client,
+    file: ProviderFile,
+    *,
+    owner: Signer,
+    on_wait: Callable[[float], None] = lambda _: None,
+) -> int:
     """Revokes the hub's keys and mandate, and releases the holds that the hub can no longer end.
+
+    After a recent sale, it first waits for the hub to collect its commission, and passes the
+    seconds to `on_wait`. An interrupt ends only that wait, because the hub may be hostile.
 
     Returns the number of those holds, whose calls are free. It is safe to call this again.
     """
@@ -237,7 +246,9 @@ def leave_hub(client: Client, file: ProviderFile, *, owner: Signer) -> int:
     since_ns = client.now_ns() - int(wait_s * 10**9)
     sales = HistoryFilter((Kind.CAPTURE, Kind.PAY_CLAIM), Outcome.EXECUTED, since_ns=since_ns)
     if file.fee_card and client.history.page(file.account_id, wanted=sales, signer=owner).records:
-        time.sleep(wait_s)  # until the hub has collected their commission
+        with suppress(KeyboardInterrupt):
+            on_wait(wait_s)
+            time.sleep(wait_s)
     for seed in filter(None, (file.meter_key, file.price_key)):
         revoke_with_successors(client, file.signer(seed).key, owner)
     for row in client.mandates(signer=owner):

@@ -79,6 +79,19 @@ async def test_a_provider_that_has_just_sold_leaves_after_the_next_collection(gu
     assert sum(waits) > limits.COMMISSION_EVERY_S
 
 
+async def test_an_interrupt_of_that_wait_revokes_the_hubs_powers_at_once(guide, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(joining, "time", SimpleNamespace(sleep=lambda _: None))
+    lab = guide.hub.labs["lab-a"]
+    hold = await hold_for(guide, lab, 700)
+    await guide.client.holds.capture(hold.id, 700, signer=lab.owner)
+    await guide.blocking(partial(leave_hub, file=lab.file, owner=lab.owner, on_wait=interrupt))
+    keys, _, mandates = await powers(guide, lab)
+    assert (keys, mandates) == (set(), [])
+
+
 async def test_a_hub_accepts_only_a_valid_file_and_only_on_request(guide):
     (a, b), store = guide.hub.labs.values(), ProviderStore(ApiKeys(guide.place.directory).database)
     tokens = await guide.client.accounts.open("TOKEN", signer=a.owner)
