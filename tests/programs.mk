@@ -48,7 +48,7 @@ $(OPTIMIZED_PYTHON):
 .PHONY: test-programs
 test-programs: $(REAL_PROGRAMS)
 
-# Only compiles for `test-upgrade`, while other tests wait.
+# Only compiles for `test-upgrade`, while other steps leave a core free.
 .PHONY: compile-release
 compile-release:
 	@$(BIN)/python -c 'from tests.released import programs; programs.build_last()'
