@@ -1,4 +1,4 @@
-"""Follows "Sell GPU time and other usage" on three nodes. Slow, because prices need notice."""
+"""Follows "Sell GPU time and other usage" on three nodes."""
 
 import json
 import os
@@ -13,11 +13,12 @@ from pathlib import Path
 
 import pytest
 from tests.cluster.user_directory import cluster_directory
+from tests.earlier_clock import behind_ns
 from tests.manual import DOCS, FENCE
 
 from tallystick import Client
 
-__all__ = ["cluster_directory"]  # a fixture
+__all__ = ["behind_ns", "cluster_directory"]  # fixtures
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_800)]
 
 EXAMPLE = DOCS / "examples/gpu_cloud"
@@ -32,10 +33,15 @@ def sh(tmp_path, monkeypatch):
     shutil.copytree(EXAMPLE, tmp_path, dirs_exist_ok=True)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("SHELLOPTS", "nounset:pipefail")
+
+    def run_command(command):
+        # With `exec`, the fork server can start it.
+        return subprocess.check_output(["bash", "-c", f"exec {command}"], text=True)
 
     def run(script):
         script = script.replace("cluster up", "cluster up --timeout-s 200")
-        return subprocess.check_output(["bash", "-euo", "pipefail", "-c", script], text=True)
+        return "".join(map(run_command, script.replace("|\n", "|").splitlines()))
 
     return run
 
@@ -52,9 +58,11 @@ def test_the_page_is_short_and_shows_the_files():
 
 
 @pytest.mark.thorough
-def test_the_guide_leads_from_a_file_of_customers_to_their_bills(sh):
+def test_the_guide_leads_from_a_file_of_customers_to_their_bills(sh, behind_ns):
     assert "3 customers, 114.85 USD" in sh(SET_UP)
-    assert "3.17 USD for 3,600" in sh(PUBLISH)
+    publish, wait_s = PUBLISH.split("sleep")
+    assert "3.17 USD for 3,600" in sh(publish)
+    behind_ns[0] -= int(wait_s) * S
     charge, top_up, ticket, refund, bills = LATER
     assert re.findall("Stop the jobs of (.*)", sh(charge)) == ["bob.usd", "carol.usd"]
     assert [json.loads(Path(f"{x}.jsonl").read_text())["id"] for x in ("retry", "failed")] == [
