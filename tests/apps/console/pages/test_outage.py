@@ -9,6 +9,7 @@ from tests.apps.console.in_process import ledger_web
 from tests.apps.gateway.conftest import place
 from tests.apps.gateway.customers.conftest import seller
 from tests.apps.gateway.routing.routed_calls import hub
+from tests.tiers import first_in_ci
 
 from tallystick_console import limits
 from tallystick_console.pages import ALL_PAGES
@@ -40,7 +41,7 @@ def figures(page: str) -> set[str]:
     return {text(each) for each in found if re.search("[0-9]", text(each))}
 
 
-@pytest.mark.parametrize("who", VISITORS)
+@pytest.mark.parametrize("who", first_in_ci(VISITORS))
 async def test_each_figure_that_is_shown_after_a_restart_is_true(busy, who, monkeypatch):
     monkeypatch.setattr(limits, "LEDGER_DEADLINE_S", 0.02)
     browser, account = await busy.visit(who), busy.team.account

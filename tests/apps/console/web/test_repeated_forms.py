@@ -71,6 +71,8 @@ FORMS = {
     "/providers/accept": ("seller", {"provider": "lab-a", "seen": "{offer}"}),
     "/providers/change": ("seller", {"provider": "lab-a", "action": "pause"}),
 }
+# One form for each way to respond and each kind of effect. The others are extended.
+IN_CI = {f"{CALL}/refund", f"{CUSTOMER}/credit", "/keys/rotate", "/top-up", "/own-prices"}
 # These change nothing, so a reload shows them again.
 PREVIEWS = {"/servers/choose", "/own-prices/test"}
 # It has no login. pages/test_money_forms.py repeats it at another replica.
@@ -119,7 +121,9 @@ def effects(busy):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("path", FORMS)
+@pytest.mark.parametrize(
+    "path", [x if x in IN_CI else pytest.param(x, marks=pytest.mark.extended) for x in FORMS]
+)
 async def test_a_form_takes_effect_once(busy, path, monkeypatch):
     who, fields = FORMS[path]
     browser = await busy.visit(who)

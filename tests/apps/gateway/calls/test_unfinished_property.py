@@ -22,6 +22,7 @@ from tests.apps.gateway.conftest import INPUT, OUTPUT, PRICES
 from tests.apps.gateway.fake_hub import Hub
 from tests.apps.gateway.routing.routed_calls import settings
 from tests.apps.gateway.waiting import until
+from tests.tiers import first_in_ci
 
 from tallystick import AsyncClient, Client, NameKind
 from tallystick.statements.reconciliation.comparison import Status, reconcile_calls
@@ -138,14 +139,7 @@ def violations(script, paid, kind, *, has_cache_price):
         yield "a server that bills got a second request"
 
 
-@pytest.mark.parametrize(
-    "count",
-    [
-        7,
-        pytest.param(42, marks=pytest.mark.thorough),
-        pytest.param(280, marks=pytest.mark.extended),
-    ],
-)
+@pytest.mark.parametrize("count", first_in_ci([7, 42, 280]))
 @pytest.mark.parametrize("has_cache_price", [False, True])
 @pytest.mark.parametrize("kind", [OWN, VENDOR, JOINED])
 async def test_no_ending_breaks_an_invariant(selling, monkeypatch, kind, has_cache_price, count):
