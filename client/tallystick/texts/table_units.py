@@ -7,6 +7,7 @@ import re
 import unicodedata
 from collections.abc import Collection
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, TypeAlias
 
 MILLION: Final = 1_000_000
@@ -52,6 +53,7 @@ _CURRENCIES: Final = [*_CURRENCY_WORDS.items(), *(((code,), code) for code in _C
 _START: Final = "(?:(?<![a-z])|(?![a-z]))"
 _END: Final = "(?:(?![a-z])|(?<![a-z]))"
 _CURRENCY: Final = re.compile(
+    r"(?![\d\s.,])"  # saves trying every currency at each character of a number
     rf"{_START}(?:in )?(?:{'|'.join(f'({words})' for _, words in _CURRENCIES)}){_END}",
     re.IGNORECASE,
 )
@@ -121,6 +123,7 @@ def without_filler(text: str) -> str:
     return _FILLER.sub(" ", text)
 
 
+@lru_cache(maxsize=256)  # a table repeats its units in each row
 def label_units(text: str) -> Units:
     """Extracts the currencies and scales from a heading or unit cell, and treats all of them as
     applying to the prices.
@@ -214,4 +217,11 @@ def _parse_currency(match: re.Match[str]) -> Currency:
 
 
 def _extract_currencies(text: str) -> tuple[frozenset[Currency], str]:
-    return frozenset(map(_parse_currency, _CURRENCY.finditer(text))), _CURRENCY.sub(" ", text)
+    currencies: set[Currency] = set()
+
+    def take(match: re.Match[str]) -> str:
+        currencies.add(_parse_currency(match))
+        return " "
+
+    rest = _CURRENCY.sub(take, text)
+    return frozenset(currencies), rest
