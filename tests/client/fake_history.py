@@ -7,6 +7,7 @@ channels, claims or disputes to their accounts, and lists an expiry with the who
 
 import struct
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,6 +39,7 @@ _HOLD: Final = Release.LAYOUT.slice_of("hold")
 _CODE: Final = slice(80, 82)
 _KIND: Final = slice(96, 98)
 _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
+_object_id: Final = lru_cache(maxsize=4_096)(object_id)  # each read goes through the whole log
 
 
 def _sequence(row: bytes) -> int:
@@ -146,8 +148,8 @@ class FakeHistory:
         for entry in self._ledger.log:
             if not entry.outcome.results or entry.outcome.code is Code.DUPLICATE:
                 continue
-            envelope = Envelope.parse(entry.envelope)
-            for head in envelope.heads():
+            envelope = entry.parsed
+            for head in entry.heads:
                 own = b"".join(
                     effect.encode()
                     for effect in entry.outcome.effects
@@ -182,7 +184,7 @@ class FakeHistory:
         """Returns the id of the object that a record created, if any."""
         principal = self._ledger.principal_of(entry)
         ledger_id, header = self._ledger.genesis.ledger_id, envelope.header
-        return object_id(ledger_id, PrincipalId(principal or b""), header.envelope_id, index)
+        return _object_id(ledger_id, PrincipalId(principal or b""), header.envelope_id, index)
 
 
 def find_records(ledger: "FakeLedger", request: FindRecordsRequest) -> FindRecordsResponse:
@@ -193,7 +195,7 @@ def find_records(ledger: "FakeLedger", request: FindRecordsRequest) -> FindRecor
         number, found = int.from_bytes(key, "little"), response.records.add()
         if row := ledger.state.references.find((request.principal, request.group, number)):
             entry = ledger.find_record(row.sequence_number)
-            envelope = Envelope.parse(entry.envelope)
+            envelope = entry.parsed
             found.sequence, found.timestamp_ns = row.sequence_number, row.timestamp_ns
             found.index = found.sequence - entry.first_sequence
             found.envelope_id = envelope.header.envelope_id

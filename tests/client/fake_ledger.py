@@ -1,6 +1,7 @@
 """The log and the state that fake nodes share, run by the executable specification."""
 
 from dataclasses import dataclass
+from functools import cached_property
 
 from tests.client.fake_orders import upgrade_in
 from tests.spec_rows import SpecRows
@@ -9,7 +10,7 @@ from tallystick.results import OUTCOME
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import block
-from tallystick_ledger.encoding.envelope import Envelope, split_envelopes
+from tallystick_ledger.encoding.envelope import Envelope, HeadView, split_envelopes
 from tallystick_ledger.encoding.validation import check_envelope
 from tallystick_ledger.errors import MalformedError, RefusedError
 from tallystick_ledger.genesis import Genesis
@@ -51,6 +52,14 @@ class Committed:
     first_sequence: int
     timestamp_ns: int
     outcome: Outcome
+
+    @cached_property
+    def parsed(self) -> Envelope:
+        return Envelope.parse(self.envelope)
+
+    @cached_property
+    def heads(self) -> list[HeadView]:
+        return [*self.parsed.heads()]
 
     @property
     def results(self) -> bytes:
@@ -96,7 +105,7 @@ class FakeLedger:
             committed.append(entry)
             principal = each.outcome.principal
             if principal is not None and each.outcome.original_first_sequence == 0:
-                self.by_id[principal, Envelope.parse(envelope).header.envelope_id] = entry
+                self.by_id[principal, entry.parsed.header.envelope_id] = entry
         self.wake_watchers()
         return committed
 
@@ -180,7 +189,7 @@ class FakeLedger:
 
     def principal_of(self, entry: Committed) -> bytes | None:
         """Returns the principal whose key signed the envelope."""
-        key = self.state.keys.get(Envelope.parse(entry.envelope).header.signer)
+        key = self.state.keys.get(entry.parsed.header.signer)
         return None if key is None else key.principal
 
     def tick(self) -> None:

@@ -104,17 +104,19 @@ class FakeMarket:
     def _texts(self) -> dict[bytes, bytes]:
         """Texts of the names in the log, by their hash."""
         texts = (
-            decode(head.data).text.encode()
+            text
             for entry in self._ledger.log
-            for head in _name_heads(bytes(entry.envelope))
-            if entry.outcome.results[head.index].code is Code.OK
+            for index, text in _names_in(bytes(entry.envelope))
+            if entry.outcome.results[index].code is Code.OK
         )
         return {hashlib.sha256(text).digest(): text for text in texts}
 
 
-@lru_cache
-def _name_heads(envelope):
-    return [x for x in Envelope.parse(envelope).heads() if head_fields(x.data)[0] == Name.KIND]
+@lru_cache(maxsize=4_096)
+def _names_in(envelope):
+    """Returns the index and the text of each NAME record."""
+    heads = (x for x in Envelope.parse(envelope).heads() if head_fields(x.data)[0] == Name.KIND)
+    return [(head.index, decode(head.data).text.encode()) for head in heads]
 
 
 def ids_of(joined: bytes) -> list[Any]:
