@@ -100,7 +100,12 @@ def pytest_runtest_logfinish() -> None:
         clock._offset_ns = clock._jump = clock._before_step_back = None
 
 
-def pytest_collection_finish() -> None:
-    """Excludes all existing objects from garbage collection, since they stay alive anyway."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keeps the garbage collector away from modules and tests, since they stay alive anyway."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import aiohttp
-import openai
 import pytest
 import pytest_asyncio
 from tests.apps.gateway import fake_model
@@ -81,7 +80,9 @@ class Place:
         }
         return Settings.model_validate(lines | more)
 
-    def client(self, gateway: Gateway, **more: Any) -> openai.AsyncOpenAI:
+    def client(self, gateway: Gateway, **more: Any) -> Any:
+        import openai  # noqa: PLC0415 - it takes seconds, and other folders import this module
+
         return openai.AsyncOpenAI(
             base_url=gateway.url, api_key=self.api_key, **({"max_retries": 0} | more)
         )
