@@ -25,6 +25,7 @@ from tests.client.fake_market import FakeMarket
 from tests.client.fake_monitoring import monitoring_service
 from tests.client.fake_netting import netting_of
 from tests.client.fake_orders import FakeReads, name_lost, orders_of, powers_of
+from tests.client.local_calls import LocalServer
 from tests.stalls import LoopClock
 
 from tallystick.results import OUTCOME
@@ -133,6 +134,7 @@ class FakeNode:
     fail_reads: int = 0
     read_clock_skew_ns: int = 0
     server: grpc.aio.Server | None = None
+    local_server: LocalServer | None = None
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
     gate: asyncio.Event | None = None
     newest_rules: int = NEWEST
@@ -147,15 +149,20 @@ class FakeNode:
             reservation.close()
         options = [("grpc.so_reuseport", 0), ("grpc.max_receive_message_length", 4 << 20)]
         self.server = grpc.aio.server(options=options)
-        self.server.add_generic_rpc_handlers((self._handler(),))
+        self.server.add_generic_rpc_handlers((handlers := self._handler(),))
         if self.cluster.credentials is None:
             self.port = self.server.add_insecure_port(f"127.0.0.1:{self.port}")
         else:
             self.port = self.server.add_secure_port(self.address, self.cluster.credentials)
         await self.server.start()
+        if self.cluster.credentials is None and isinstance(self.server, grpc.aio.Server):
+            self.local_server = LocalServer(self.address, handlers)
 
     async def stop(self) -> None:
         """Stops like a killed process: connections break and the port closes."""
+        if self.local_server is not None:
+            self.local_server.stop()
+            self.local_server = None
         if (server := self.server) is not None:
             await server.stop(None)
             self.server = None
@@ -177,7 +184,8 @@ class FakeNode:
             await self.arrived.wait()
 
     def _handler(self) -> grpc.GenericRpcHandler:
-        ledger, authenticator = self.cluster.ledger, self._authenticator()
+        ledger = self.cluster.ledger
+        authenticator = self._authenticator = self._new_authenticator()
         return _Services(
             self._ledger_service(),
             FakeChanges(ledger, authenticator, self._before_read),
@@ -189,7 +197,7 @@ class FakeNode:
         return grpc.method_handlers_generic_handler(
             wire.SERVICE,
             {
-                name: self._authenticator().unary(
+                name: self._authenticator.unary(
                     f"/{wire.SERVICE}/{name}", getattr(pb, f"{name}Request"), self._counted(work)
                 )
                 for name, work in self._rows().methods().items()
@@ -215,7 +223,7 @@ class FakeNode:
                 name: self._read(name, request, work)
                 for name, (request, work) in FakeMarket(self.cluster.ledger).reads().items()
             }
-            | FakeHistory(self.cluster.ledger).handlers(self._authenticator()),
+            | FakeHistory(self.cluster.ledger).handlers(self._authenticator),
         )
 
     async def _submit(self, message: bytes, context: Context) -> wire.SubmitResponse:
@@ -288,9 +296,7 @@ class FakeNode:
         async def answer(message: Any, caller: Caller, _: Context) -> Message:
             return await work(message, caller)
 
-        return self._authenticator().unary(
-            f"/{wire.SERVICE}/{name}", request, self._counted(answer)
-        )
+        return self._authenticator.unary(f"/{wire.SERVICE}/{name}", request, self._counted(answer))
 
     def _counted(
         self, work: Callable[..., Awaitable[Message]]
@@ -301,7 +307,7 @@ class FakeNode:
 
         return counted
 
-    def _authenticator(self) -> Authenticator:
+    def _new_authenticator(self) -> Authenticator:
         return Authenticator(
             ledger_id=self.cluster.genesis.ledger_id,
             kernel=self.cluster.ledger.rows,  # type: ignore[arg-type]  # all that it asks for
@@ -313,7 +319,7 @@ class FakeNode:
         """Returns a real node's service for state rows."""
         ledger = self.cluster.ledger
         return RowService(
-            reads=FakeReads(ledger), authenticator=self._authenticator(), kernel=ledger.rows
+            reads=FakeReads(ledger), authenticator=self._authenticator, kernel=ledger.rows
         )  # type: ignore[arg-type]
 
     def list_orders(self, ledger: FakeLedger) -> pb.GetOrdersResponse:
