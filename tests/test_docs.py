@@ -193,7 +193,7 @@ def test_contributings_examples_have_quick_tests(repository_root: Path) -> None:
 
 def test_each_folder_of_tests_has_a_row(repository_root: Path) -> None:
     tests = repository_root / "tests"
-    folders = {path.parent.name for path in tests.glob("*/*.py")}
+    folders = {path.parent.name for path in tests.glob("*/*.py")} - {"apps"}
     folders |= {f"apps/{path.parent.name}" for path in tests.glob("apps/*/*.py")}
     rows = re.findall(r"(?m)^\| `([\w/]+)/` \|", section("../tests/README.md", "Folders"))
     assert sorted(rows) == sorted(folders)
