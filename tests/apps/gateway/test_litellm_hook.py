@@ -7,13 +7,15 @@ from typing import Any
 import pytest
 from tests.apps.gateway.calls.balances import leave_only
 from tests.apps.gateway.conftest import INPUT, OUTPUT, Place
-from tests.apps.gateway.litellm_stand_in import Proxy, answer, hook, running
+from tests.apps.gateway.litellm_stand_in import Part, Proxy, answer, hook, running
 from tests.apps.gateway.waiting import until
 
 from tallystick import CaptureSource
 from tallystick_gateway import ApiKeys, Restrictions, limits
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.savings import Savings
+from tallystick_gateway.calls.paid_call import PaidCall
+from tallystick_gateway.problems.errors import JournalFull
 
 __all__ = ["hook"]  # fixtures
 
@@ -73,6 +75,30 @@ async def test_streams_are_buffered_once_stops_have_saved_the_allowance(hook, pl
         assert [len(each.choices) for each in parts] == [1, 1, 0]
         assert place.held == 0
     assert [each[:2] for each in place.charged] == [(0, 1), (7, 8), (7, 2)]
+
+
+async def test_a_buffered_stream_is_not_sent_unless_it_is_journaled(hook, place, monkeypatch):
+    def fail(_):
+        raise JournalFull("The disk is full.")
+
+    monkeypatch.setattr(Savings, "exceed_allowance", lambda *_: True)
+    monkeypatch.setattr(PaidCall, "record", fail)
+    async with running(hook, place) as proxy:
+        with pytest.raises(hook.Refusal) as caught:
+            await anext(proxy.stream(await proxy.ask(), 4))
+    assert (caught.value.status_code, place.earned, place.held) == (503, 0, 0)
+
+
+async def test_a_finished_call_without_usage_pays_for_its_prompt(hook, place):
+    async def parts():
+        yield Part([{"index": 0, "delta": {"content": "Hi"}, "finish_reason": "stop"}])
+
+    messages = [{"role": "user", "content": "x" * 450}]  # 100 tokens, at 4.5 bytes each
+    async with running(hook, place) as proxy:
+        await proxy.answer(await proxy.ask(messages=messages), answer())
+        read = proxy.budgets.async_post_call_streaming_iterator_hook
+        _ = [part async for part in read(proxy.user, parts(), await proxy.ask(messages=messages))]
+    assert [prompt >= 100 for prompt, *_ in place.charged] == [True, True]
 
 
 async def test_a_stream_beyond_its_cap_is_charged_or_stopped(

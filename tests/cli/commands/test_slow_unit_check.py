@@ -9,6 +9,7 @@ from tests.cli.commands.command_line import cluster, market, run
 from tallystick import ConnectionFailed
 from tallystick.resources.rows import Rows
 from tallystick.texts.address_book import load_book
+from tallystick_cli.support.options import session
 from tallystick_ledger.state_rows import UnitRow
 
 __all__ = ["cluster", "market", "run"]
@@ -31,3 +32,15 @@ def test_wrong_decimals_move_no_money(run, cluster, monkeypatch, command, ever_r
     before = [row.balance for row in cluster.ledger.state.accounts]
     assert run(*command.split()).exit_code == code
     assert [row.balance for row in cluster.ledger.state.accounts] == before
+
+
+@pytest.mark.usefixtures("market")
+def test_a_check_that_timed_out_does_not_replace_the_one_before_sending(monkeypatch):
+    async def unreachable(*_, **__):
+        raise ConnectionFailed("No node responded.")
+
+    with session(None) as opened:
+        monkeypatch.setattr(Rows, "get", unreachable)
+        opened.load_units()
+        with pytest.raises(ConnectionFailed):
+            opened.load_units(deadline_s=None)

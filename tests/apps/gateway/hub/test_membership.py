@@ -79,7 +79,17 @@ async def test_a_provider_that_has_just_sold_leaves_after_the_next_collection(gu
     assert sum(waits) > limits.COMMISSION_EVERY_S
 
 
-async def test_an_interrupt_of_that_wait_revokes_the_hubs_powers_at_once(guide, monkeypatch):
+async def test_an_older_sale_does_not_delay_a_provider(guide, monkeypatch):
+    monkeypatch.setattr(joining, "time", SimpleNamespace(sleep=lambda _: None))
+    lab, waits = guide.hub.labs["lab-a"], []
+    hold = await hold_for(guide, lab, 700)
+    await guide.client.holds.capture(hold.id, 700, signer=lab.owner)
+    monkeypatch.setattr(limits, "CLOCK_MARGIN_S", -60)  # as if a minute had passed
+    await guide.blocking(partial(leave_hub, file=lab.file, owner=lab.owner, on_wait=waits.append))
+    assert not waits
+
+
+async def test_an_interrupt_of_the_wait_revokes_the_hubs_powers_at_once(guide, monkeypatch):
     def interrupt(_):
         raise KeyboardInterrupt
 

@@ -165,6 +165,8 @@ def test_a_lost_refunded_credit_is_repeated_only_with_a_lost_debit(database):
     ):
         debit = add_debit(database, str(time_s), amount, time_s, account)
         assert refunds.blocking_failure(database, lost[0]) == failure
+        assert refunds.awaits_repeat(database, [lost[0]]) == (not failure)
+        assert not refunds.awaits_repeat(database, [payments.get("stripe", "cancelled")[0]])
         assert {x.payment_id for x in refunds.lost_before(database, debit)} == missing
 
 

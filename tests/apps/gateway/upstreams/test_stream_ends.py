@@ -11,6 +11,7 @@ from tallystick_gateway import Gateway
 from tallystick_gateway.apis.upstream_errors import interrupted_response
 
 CHOICE = {"index": 0, "delta": {"content": "Hi"}}
+USAGE = {"prompt_tokens": 7, "completion_tokens": 3, "total_tokens": 10}
 
 
 def event(**fields):
@@ -44,10 +45,20 @@ async def test_a_malformed_http_chunk_ends_the_call_at_once(place):
 
 async def test_a_server_that_ignores_n_is_paid_for_its_one_choice(place):
     """`transformers serve` does so."""
-    usage = {"prompt_tokens": 7, "completion_tokens": 3, "total_tokens": 10}
     last = {"index": 0, "delta": {}, "finish_reason": "stop"}
-    place.model.raw = event(choices=[CHOICE]) + event(choices=[last], usage=usage)
+    place.model.raw = event(choices=[CHOICE]) + event(choices=[last], usage=USAGE)
     async with Gateway(place.settings()) as gateway:
         reply = await place.chat(gateway, n=2)
     assert [each["message"]["content"] for each in reply.json["choices"]] == ["Hi"]
     assert place.earned == 7 * INPUT + 3 * OUTPUT
+
+
+@pytest.mark.parametrize(
+    ("prompts", "reason", "usage"), [(1, None, USAGE), (1, "stop", None), (2, "stop", USAGE)]
+)
+async def test_a_missing_finish_reason_count_or_prompt_is_a_failure(place, prompts, reason, usage):
+    choice = {"index": 0, "text": "Hi", "finish_reason": reason}
+    place.model.raw = event(choices=[choice], usage=usage)
+    async with Gateway(place.settings()) as gateway:
+        reply = await place.post(gateway, "completions", {"prompt": ["Hello"] * prompts, "n": 2})
+    assert (reply.json["error"]["code"], place.earned) == (interrupted_response().code, 0)
