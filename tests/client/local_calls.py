@@ -134,7 +134,10 @@ class _Call:
         if self._timer:
             self._timer.cancel()
         if not (self._task and self._task.done()):
-            _call_soon(self._server.loop, lambda: self._task.cancel())  # noqa: PLW0108 - set by then
+            _call_soon(self._server.loop, self._cancel_handler)
+
+    def _cancel_handler(self):
+        self._task.cancel()  # `_start` has run by now
 
     def cancel(self):
         return self.outcome.cancel()
