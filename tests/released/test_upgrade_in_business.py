@@ -78,6 +78,7 @@ async def command(program, line):
     return json.loads(await asyncio.to_thread(program.run, *line.split(), "--json"))
 
 
+@pytest.mark.extended  # CI has test_upgrade.py, and a stored shop in mid-business
 async def test_balances_and_bills_stay_exact(release, tmp_path, monkeypatch):
     home = tmp_path / "cluster"
     upgrade = Upgrade(release, home, [])
