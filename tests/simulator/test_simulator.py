@@ -80,8 +80,9 @@ def test_ledger_survives_power_loss_during_membership_change() -> None:
 
 
 @pytest.mark.extended
-def test_ledger_survives_200_power_losses_during_membership_changes() -> None:
-    lose_power(range(100, 140))
+@pytest.mark.parametrize("first", range(100, 140, 10))
+def test_ledger_survives_200_power_losses_during_membership_changes(first: int) -> None:
+    lose_power(range(first, first + 10))
 
 
 @pytest.mark.extended

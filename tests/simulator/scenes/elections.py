@@ -4,6 +4,9 @@ from tallystick_core import RaftCore, RaftMessageType
 from tests.simulator.scenes.liars import order, payment_of
 from tests.simulator.simulation import Simulation
 
+from tallystick.transport.nodes import WATCH_CHANGES
+from tallystick_proto.v1.changes_pb2 import ListChangesRequest
+
 _VOTES = (RaftMessageType.REQUEST_VOTE, RaftMessageType.REQUEST_PRE_VOTE)
 
 
@@ -25,12 +28,18 @@ async def a_voter_restarts(simulation: Simulation) -> None:
 
 
 async def nodes_restart_in_turn(simulation: Simulation) -> None:
-    """A rolling restart during payments. No payment waits for an election."""
+    """A rolling restart during payments. No payment waits for an election, or for open calls."""
+    party = simulation.customers.parties[1]
 
     async def restart() -> None:
         for node in simulation.nodes.values():
+            reader = simulation.client(party.signer, node)._connection.reader
+            request = ListChangesRequest(accounts=party.account)
+            watch = reader.stream(WATCH_CHANGES, request, party.signer.key)
+            await anext(watch)
             await simulation.sleep(0.2)
             await node.stop()
+            await watch.aclose()
             node.start()
             await simulation.until(node.has_caught_up, f"{node} has caught up")
 
