@@ -81,6 +81,16 @@ def test_operators_approve_the_newest_rules_at_once(run: Run, cluster: FakeClust
         client.rules.approve(6)
 
 
+def test_an_upgrade_reports_a_single_node(run: Run, tmp_path: Path) -> None:
+    with cluster_in(tmp_path, make_genesis(node_count=1, rules_version=3)) as made:
+        profile = tmp_path / "tallystick.toml"
+        others = "".join(f', "{endpoint}"' for endpoint in made.endpoints[1:])
+        profile.write_text(profile.read_text().replace(others, ""))
+        done = run("rules", "upgrade")
+        assert (done.exit_code, made.ledger.state.rules.version) == (0, 5)
+        assert done.out.endswith("on its only node.\n")
+
+
 @pytest.mark.parametrize("cluster", [4], indirect=True)
 def test_status_lists_old_rules_once_all_nodes_support_the_newest(
     run: Run, cluster: FakeCluster

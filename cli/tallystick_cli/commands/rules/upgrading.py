@@ -92,7 +92,8 @@ def upgrade_to_newest(
         named = Lost(lost, tuple(approvals[Subject(version, lost)])) if lost else NONE_LOST
         state = client.rules.upgrade(version, approvals[Subject(version)], lost=named)
     late = ", ".join(state.behind(rules.NEWEST))
-    where = f"; not yet applied on: {late}." if late else f", on all {len(state.nodes)} nodes."
+    nodes = "its only node" if len(state.nodes) == 1 else f"all {len(state.nodes)} nodes"
+    where = f"; not yet applied on: {late}." if late else f", on {nodes}."
     return Report(state_json(state), f"The ledger uses rules version {rules.NEWEST}{where}")
 
 
