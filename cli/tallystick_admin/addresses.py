@@ -111,12 +111,12 @@ def settings(
 ) -> str:
     """Returns the contents of `node.toml` for one node, in which every port is fixed."""
     ports = node_ports(places)[raft_id]
-    everywhere = all_interfaces(places[raft_id].peer)
+    client, peer = listen_host(places[raft_id].client), listen_host(places[raft_id].peer)
     values = {
         "raft_id": raft_id,
-        "listen_client": f"{everywhere}:{ports.client}",
-        "listen_peer": f"{everywhere}:{ports.peer}",
-        "listen_links": f"{everywhere}:{ports.direct}",
+        "listen_client": f"{client}:{ports.client}",
+        "listen_peer": f"{peer}:{ports.peer}",
+        "listen_links": f"{client}:{ports.direct}",
         "listen_metrics": f"{metrics_host}:{ports.metrics}",
         "nodes": {
             str(node): {"client": place.client, "peer": place.peer}
@@ -126,15 +126,25 @@ def settings(
     return tomlkit.dumps(values)
 
 
-def all_interfaces(address: str) -> str:
-    """Returns the host on which a node listens to be reached at an address, also behind NAT."""
+def listen_host(address: str) -> str:
+    """Returns the host on which a node listens to be reached at an address, also behind NAT.
+
+    No other machine needs a node that has a loopback address.
+    """
+    host = parse_host(address)
+    if not is_loopback(host):
+        return _all_interfaces(address)
+    return "127.0.0.1" if host == "localhost" else address.rpartition(":")[0]
+
+
+def _all_interfaces(address: str) -> str:
     return "[::]" if address.startswith("[") else "0.0.0.0"  # noqa: S104
 
 
 def local_address(listen: str) -> str:
     """Returns the address at which a program on the same machine reaches a listener."""
     host, _, port = listen.rpartition(":")
-    return f"127.0.0.1:{port}" if host == all_interfaces(listen) else listen
+    return f"127.0.0.1:{port}" if host == _all_interfaces(listen) else listen
 
 
 def parse_host(address: str) -> str:

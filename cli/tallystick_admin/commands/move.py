@@ -19,8 +19,8 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.addresses import (
     NodeAddresses,
-    all_interfaces,
     is_loopback,
+    listen_host,
     local_address,
     node_ports,
     parse_host,
@@ -177,6 +177,8 @@ def _install(
     for name, port in (("listen_links", "direct"), ("listen_metrics", "metrics")):
         host, _, listened = str(settings.get(name, "")).rpartition(":")
         if listened == str(getattr(before_ports, port)):  # it was derived from the client port
+            if name == "listen_links" and host == listen_host(old.client):
+                host = listen_host(place.client)
             settings[name] = f"{host}:{getattr(after_ports, port)}"
     replace_file(identity.certificate_path, file.certificate)
     write_text(directory / CONFIG_FILE, settings.as_string())
@@ -190,6 +192,6 @@ def _listen_address(listen: str, before: str, after: str) -> str:
     if port != before.rpartition(":")[2]:
         return listen
     new_host, _, new_port = after.rpartition(":")
-    if listen == before and is_loopback(parse_host(before)) and not is_loopback(parse_host(after)):
-        new_host = all_interfaces(after)  # programs on the node's machine keep using loopback
+    if is_loopback(parse_host(before)) and host == listen_host(before):
+        return f"{listen_host(after)}:{new_port}"  # the node's own machine can keep using loopback
     return f"{new_host if listen == before else host}:{new_port}"

@@ -89,7 +89,7 @@ def founded(directory: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Founde
     made.run(".", "node install a/node-1.zip node-1")
     settings = directory / "node-1/node.toml"
     text = re.sub("listen_(links|metrics) = .*", "", settings.read_text())
-    settings.write_text(text.replace("0.0.0.0", "127.0.0.1"))
+    settings.write_text(text)
     for party in "bc":
         made.give_profile(party)
     command = [sys.executable, "-m", "tallystick_node", settings.parent]

@@ -284,13 +284,15 @@ def test_two_founders_cannot_share_a_key(name: str) -> None:
 
 
 @pytest.mark.extended
-def test_derived_ports_follow_a_move() -> None:
-    run("prepare ledger --host a")
+@pytest.mark.parametrize("host", ["a", "127.0.0.1", "localhost"])
+def test_listeners_follow_a_move(host: str) -> None:
+    run(f"prepare ledger --host {host}")
     run("node install ledger/node-1.zip node")
     identity, place = NodeIdentity.load(Path("node"), 1), NodeAddresses("b:7402", "b:7502")
     approved = Mock(certificate=identity.certificate_pem)
     move._install(approved, identity, NodeConfig.load(Path("node")), place)
     now = NodeConfig.load(Path("node"))
+    assert (now.listen_client, now.listen_peer) == ("0.0.0.0:7402", "0.0.0.0:7502")
     assert (now.listen_links, now.listen_metrics) == ("0.0.0.0:7702", "127.0.0.1:7602")
 
 

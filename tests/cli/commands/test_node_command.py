@@ -26,7 +26,8 @@ def test_node_loads_the_settings_written_by_init(tmp_path: Path) -> None:
     ("hosts", "listeners"),
     [
         (["1=a", "2=b"], ["0.0.0.0:7701", "127.0.0.1:7601"] * 2),
-        (["1=[::1]:65535:1"], ["[::]:64635", "127.0.0.1:64935"]),
+        (["1=[::1]:65535:1"], ["[::1]:64635", "127.0.0.1:64935"]),
+        (["1=[2001:db8::2]"], ["[::]:7701", "127.0.0.1:7601"]),
         (
             ["1=a:7401:7601", "2=a:7402:7701"],
             ["0.0.0.0:7702", "127.0.0.1:7602", "0.0.0.0:7703", "127.0.0.1:7603"],
@@ -42,6 +43,17 @@ def test_all_ports_are_fixed_and_differ_on_one_host(
         config = NodeConfig.load(tmp_path)
         found += [config.listen_links, config.listen_metrics]
     assert found == listeners
+
+
+@pytest.mark.parametrize(
+    ("host", "listened"),
+    [("127.0.0.2", "127.0.0.2"), ("localhost", "127.0.0.1"), ("10.0.0.2", "0.0.0.0")],
+)
+def test_node_with_a_loopback_address_listens_only_there(tmp_path, host, listened) -> None:
+    (tmp_path / CONFIG_FILE).write_text(settings(1, read_places([f"1={host}"], [])))
+    config = NodeConfig.load(tmp_path)
+    found = [config.listen_client, config.listen_peer, config.listen_links]
+    assert found == [f"{listened}:{port}" for port in (7401, 7501, 7701)]
 
 
 @pytest.mark.parametrize(
