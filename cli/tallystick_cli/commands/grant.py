@@ -2,11 +2,13 @@
 usage.
 """
 
+import shlex
 import time
 from collections.abc import Iterator
 from dataclasses import fields
 from decimal import Decimal, InvalidOperation
 from functools import partial
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -24,6 +26,7 @@ from tallystick_cli.support.history_cache import (
     open_projection,
 )
 from tallystick_cli.support.ids import parse_id
+from tallystick_cli.support.keyring import local_keys
 from tallystick_cli.support.options import (
     MAX_DAYS,
     AmountArgument,
@@ -142,15 +145,24 @@ def make(
             steps, most = record.amount, record.cap
         did = _set_aside(opened, account, party, (steps, most))
         note = _cap_note(opened, account, min(most, steps), int(share * RATIO_UNITS))
+        listing = _list_command(opened, options.key)
     options.signed(
         created.receipt,
         f"{did}: grant {created.id.hex()}.{note}",
-        [("what is left", "tallystick grant list")],
+        [("what is left", listing)],
         grant=created.id,
         pool=account,
         amount=str(steps),
         cap=str(most),
     )
+
+
+def _list_command(opened: Session, key: Path | None) -> str:
+    """Returns a `grant list` command that uses the session's key. `key` is the value of `-k`."""
+    used = opened.client.signer.public_key
+    names = (x.name for x in local_keys(opened.directory) if x.content.key.public_key == used)
+    name = str(key) if key else next(names, None)  # None: the profile's own key, outside keys/
+    return f"tallystick grant list -k {shlex.quote(name)}" if name else "tallystick grant list"
 
 
 def _set_aside(

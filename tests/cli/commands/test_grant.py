@@ -1,5 +1,6 @@
 """`tallystick grant`, `list` and `relation`."""
 
+import shlex
 import time
 from types import SimpleNamespace
 
@@ -38,6 +39,17 @@ def test_grant_commands_create_use_and_end_a_grant(run: Run) -> None:
     assert (state["left"], state["status"]) == ("0", "CLAWED_BACK")
     assert "clawed back" in run("grant", "list", "--all", "-k", "bob").out
     assert run("grant", "claw-back", "ab", "-k", "alice").exit_code == 2
+
+
+@pytest.mark.usefixtures("market")
+@pytest.mark.parametrize("key", [[], ["-k", "alice"]])
+def test_the_command_that_make_suggests_lists_the_grant(run: Run, key: list[str]) -> None:
+    made = run("grant", "make", "till", "bob", "1", "USD", *key)
+    suggestion, summary = made.out.splitlines()
+    grant = summary.split()[-1].rstrip(".")
+    listed = run(*shlex.split(suggestion.partition("tallystick ")[2]))
+    assert grant in listed.out, listed.err
+    assert run("grant", "claw-back", grant, "-k", "alice").exit_code == 0
 
 
 @pytest.mark.usefixtures("market")
