@@ -57,7 +57,7 @@ def test_a_trial_is_free_and_a_discount_is_exact(tmp_path, model):
             eventually(lambda: http.get("balance").is_success)
 
         add_customer(guide.line("gateway add-customer"))
-        host.succeed(guide.line("issue gateway.USD"))
+        host.succeed(guide.line("issue gateway.USD.*-k treasury"))
         trial = json.loads(host.succeed(guide.line("grant make.*--days 14") + " --json"))["grant"]
         model.tokens, calls = 900, []
         while (reply := chat()).is_success:
@@ -103,5 +103,6 @@ def test_a_trial_is_free_and_a_discount_is_exact(tmp_path, model):
             assert number(tile(seller.page(page), label)) == paid
 
         guide.shell(host.shop, "mv keys")
+        host.succeed(guide.line("issue gateway.USD.*treasury.key"))
         host.succeed(guide.line("grant make.*--days 7"))
         check_files(seller)
