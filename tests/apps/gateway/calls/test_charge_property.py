@@ -15,6 +15,7 @@ import pytest
 from aiohttp import web
 from tests.apps.gateway.conftest import INPUT, OUTPUT, PRICES
 from tests.apps.gateway.waiting import until
+from tests.tiers import first_in_ci
 from tokenizers import Tokenizer, models
 
 from tallystick import NameKind
@@ -82,9 +83,11 @@ class Case:
         self.stream = stream if self.ending == "whole" else stream[:end]
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.extended)]
-)
+# A sixth of the calls wait for the timeout of their prompt's count, so each part is short.
+FURTHER_SEEDS = [range(first, first + 80) for first in range(40, 600, 80)]
+
+
+@pytest.mark.parametrize("seeds", first_in_ci([range(40), *FURTHER_SEEDS]))
 async def test_truncated_or_split_stream_never_costs_more_than_the_full_response(
     place, monkeypatch, seeds
 ):

@@ -11,7 +11,15 @@ from tests.apps.gateway.monitoring.renewing import quick_checks
 from tests.apps.gateway.processes import hub_ledger
 from tests.earlier_clock import BEHIND_S, earlier_clock
 
-from tallystick import ArchiveUnavailable, Client, HistoryFilter, Kind, MandateRow, Outcome
+from tallystick import (
+    ArchiveUnavailable,
+    Client,
+    HistoryFilter,
+    Kind,
+    LookupFailed,
+    MandateRow,
+    Outcome,
+)
 from tallystick.renewals.mandates import Terms, renew_mandate
 from tallystick_gateway import ApiKeys, Payer
 from tallystick_gateway.problems.seller_problems import ProblemKind
@@ -88,7 +96,8 @@ async def test_only_the_key_of_the_expired_mandate_moves(place, behind_ns, monke
     assert await kinds_shown(cancelled, lab) == [Kind.MANDATE_END, Kind.MANDATE]
     assert await kinds_shown(cancelled, labs["lab-b"].owner) == []
     assert await kinds_shown(cancelled, lab, since_ns=1) == []
-    assert await kinds_shown(cancelled, lab, kinds=()) == []
+    with pytest.raises(LookupFailed):
+        await kinds_shown(cancelled, lab, kinds=())
 
     with monkeypatch.context() as outage:
         outage.setattr(type(client.history), "page", unreadable)
