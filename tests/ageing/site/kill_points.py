@@ -12,23 +12,23 @@ from pathlib import Path
 from pkgutil import resolve_name
 
 WRITING = (
-    "after backups.storage.DirectoryStorage.put_file",
-    "after backups.writer.BackupWriter.amend",
-    "before backups.archiver.Archiver._drop_covered_files",
+    "after node.object_store.storage.DirectoryStorage.put_file",
+    "after admin.backup.archive.writer.BackupWriter.amend",
+    "before admin.backup.archive.archiver.Archiver._drop_covered_files",
 )
 DELETING = (
-    "before storage.Store.write_verified_epoch",
-    "after storage.Store.write_verified_epoch",
-    "after archive.local_files.EpochFiles._verify",
-    "before storage.Store.move_base",
-    "after storage.Store.move_base",
-    "after storage.Store._write_each",
-    "after archive.local_files.EpochFiles.remove",
+    "before node.storage.Store.write_verified_epoch",
+    "after node.storage.Store.write_verified_epoch",
+    "after node.archive.local_files.EpochFiles._verify",
+    "before node.storage.Store.move_base",
+    "after node.storage.Store.move_base",
+    "after node.storage.Store._write_each",
+    "after node.archive.local_files.EpochFiles.remove",
 )
 INSTALLING = (
-    "after archive.local_files.EpochFiles.download",
-    "before storage.Store.replace_log",
-    "after storage.Store.replace_log",
+    "after node.archive.local_files.EpochFiles.download",
+    "before node.storage.Store.replace_log",
+    "after node.storage.Store.replace_log",
 )
 
 
@@ -42,11 +42,16 @@ def _kill_if_asked(step: str) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
 
 
+def place_of(step: str) -> tuple[object, str]:
+    """Returns the class or module of a step's function, and the function's name."""
+    owner, _, name = step.split()[1].rpartition(".")
+    return resolve_name(f"tallystick_{owner}"), name
+
+
 def add(steps, on_step=_kill_if_asked) -> None:
     """Calls `on_step` at each step, which names a method or a module's function."""
     for step in steps:
-        owner, _, name = step.split()[1].rpartition(".")
-        found = resolve_name(f"tallystick_node.{owner}")
+        found, name = place_of(step)
         setattr(found, name, _reporting(getattr(found, name), step, on_step))
 
 

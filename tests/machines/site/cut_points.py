@@ -2,16 +2,16 @@
 
 PORT = 9_000
 SEALING = (
-    "before storage.segments.SegmentWriter.finish",
-    "before storage.segments.sync_directory",  # just after the rename
-    "after storage.Store.seal",
-    "after storage.Store.free_rows",
+    "before node.storage.segments.SegmentWriter.finish",
+    "before node.storage.segments.sync_directory",  # just after the rename
+    "after node.storage.Store.seal",
+    "after node.storage.Store.free_rows",
 )
 SNAPSHOT = (
-    "before storage.snapshots._HashingWriter.finish",
-    "before storage.snapshots.sync_directory",
-    "after storage.snapshots.Snapshots.write",
+    "before node.storage.snapshots._HashingWriter.finish",
+    "before node.storage.snapshots.sync_directory",
+    "after node.storage.snapshots.Snapshots.write",
 )
-MEMBERSHIP_CHANGE = "before app.Node._on_new_nodes"
+MEMBERSHIP_CHANGE = "before node.app.Node._on_new_nodes"
 
 ALL = (*SEALING, *SNAPSHOT, MEMBERSHIP_CHANGE)
