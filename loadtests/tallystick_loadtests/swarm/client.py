@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+import gevent
+import gevent.pool
 import grpc
 
 from tallystick_cluster.raw_submission import UNDECIDED, Submit, status_codes, submitter
@@ -34,14 +36,9 @@ class NoAnswerError(NotAcceptedError):
 class SwarmClient:
     """Submits messages to the leader, following redirects and retrying failures."""
 
-    def __init__(
-        self,
-        target: TargetCluster,
-        sleep: Callable[[float], None] = time.sleep,
-        refresh: Callable[[str], TargetCluster] | None = None,
-    ) -> None:
+    def __init__(self, target: TargetCluster, refresh: Callable[[str], TargetCluster]) -> None:
         """`refresh` returns the present nodes and CAs, given the address of a further node."""
-        self._sleep, self._refresh = sleep, refresh
+        self._refresh, self._refreshing = refresh, gevent.pool.Group()
         self._refreshed_s = -math.inf
         self._refresh_began_s = math.inf  # while none runs
         self._refreshes_s = 0.0  # the duration of all that have ended
@@ -54,10 +51,12 @@ class SwarmClient:
         self._submits: dict[str, Submit] = {}
 
     def _follow_changes(self) -> None:
-        """Looks for new nodes and CAs. Only one user does, while the others keep retrying."""
-        if self._refresh is None or time.perf_counter() < self._refreshed_s + _REFRESH_EVERY_S:
-            return
-        self._refreshed_s, self._refresh_began_s = math.inf, time.perf_counter()
+        """Looks for new nodes and CAs in the background, so that no latency includes that time."""
+        if time.perf_counter() >= self._refreshed_s + _REFRESH_EVERY_S:
+            self._refreshed_s, self._refresh_began_s = math.inf, time.perf_counter()
+            self._refreshing.spawn(self._run_refresh)
+
+    def _run_refresh(self) -> None:
         try:
             if (target := self._refresh(self._last_hint)) != self._target:
                 self._use(target)
@@ -93,9 +92,13 @@ class SwarmClient:
             if self._retry_clock_s() > give_up_s:
                 raise NoAnswerError(reason)
             if self._leader.address == address:  # no other user has switched nodes yet
-                self._sleep(self._leader.on_failure(hint))
+                gevent.sleep(self._leader.on_failure(hint))
             if hint is None:
                 self._follow_changes()
+
+    def close(self) -> None:
+        """Ends a refresh that is still running."""
+        self._refreshing.kill()
 
     def _stub_for(self, address: str) -> Submit:
         if address not in self._submits:

@@ -42,7 +42,7 @@ class Load:
         self.directory = directory
         self.singles = single_pool(directory.population)
         self.bulks = bulk_pool(directory.population)
-        self.client = SwarmClient(directory.target, gevent.sleep, partial(refresh, directory))
+        self.client = SwarmClient(directory.target, partial(refresh, directory))
         self.acknowledged: list[bytes] = []
         self.movements = BalanceChanges(is_complete=False)
         self.consumers = Consumers(directory)
@@ -80,6 +80,7 @@ class Load:
 
     def stop(self) -> None:
         """Writes the worker's statistics and acknowledged envelopes to the load directory."""
+        self.client.close()
         self.consumers.close()
         if self.started_at is None:  # stopped while signing
             return
