@@ -1,7 +1,6 @@
 """Chooses the models of a new shop, and their prices, before anything is created."""
 
 import asyncio
-import sys
 import time
 from pathlib import Path
 from typing import Final
@@ -12,6 +11,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.settings_files import validate_settings
+from tallystick_cli.support.output import can_ask
 from tallystick_cluster.dev.directory import DECIMALS
 from tallystick_gateway import Route
 from tallystick_gateway.cli.shared import routes_of
@@ -112,7 +112,7 @@ def _sellable(server: Route, models: list[ModelFacts], *, is_chosen: bool) -> li
 
 def _priced_route(server: Route, model: str, price: str, unit: str, *, is_chat: bool) -> Route:
     if not price:
-        if not _has_terminal():
+        if not can_ask():
             raise InvalidArgument(
                 f"Missing the price of {model}, and there is no terminal to ask for it.",
                 advice=f"Pass --price input=AMOUNT,output=AMOUNT in {unit} per million tokens, or "
@@ -129,14 +129,10 @@ def _priced_route(server: Route, model: str, price: str, unit: str, *, is_chat: 
     return route
 
 
-def _has_terminal() -> bool:
-    return sys.stdin.isatty() and sys.stdout.isatty()
-
-
 def _ask_price(model: str, meter: str, unit: str) -> str:
     while True:
         question = f"Price of {for_terminal(model)} in {unit} per million {meter} tokens"
-        text = str(typer.prompt(question)).strip().removesuffix(unit).strip()
+        text = str(typer.prompt(question, err=True)).strip().removesuffix(unit).strip()
         try:
             _check_price(model, meter, text, unit)
         except InvalidArgument as error:

@@ -49,7 +49,7 @@ def test_each_model_has_its_own_output_limit(tmp_path, has_list, option, expecte
 
 @pytest.mark.usefixtures("capsys")
 def test_a_terminal_is_asked_until_each_price_is_valid(vendor, monkeypatch):
-    monkeypatch.setattr(models, "_has_terminal", lambda: True)
+    monkeypatch.setattr(models, "can_ask", lambda: True)
     monkeypatch.setattr("sys.stdin", io.StringIO("\n0\n1,500\n3 USD\n15\nfree\n"))
     assert choose(vendor) == {
         "large": (9, {"input": "3", "output": "15"}, True),
