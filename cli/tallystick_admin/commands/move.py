@@ -18,6 +18,7 @@ import typer
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.addresses import (
+    METRICS_HOST,
     NodeAddresses,
     is_loopback,
     listen_host,
@@ -164,26 +165,25 @@ def _install(
         raise JoiningError("the certificate in the file is not signed by a CA that the node trusts")
     settings = tomlkit.parse(read_text(directory / CONFIG_FILE, error_type=InvalidArgument))
     own = settings.setdefault("nodes", {}).setdefault(str(config.raft_id), {})
-    for name, before, after in (
-        ("client", old.client, place.client),
-        ("peer", old.peer, place.peer),
-    ):
-        own[name] = after
-        if (listen := settings.get(f"listen_{name}")) is not None:
-            settings[f"listen_{name}"] = _listen_address(str(listen), before, after)
-    before_ports, after_ports = (
-        node_ports({1: NodeAddresses(each.client, each.peer)})[1] for each in (old, place)
-    )
-    for name, port in (("listen_links", "direct"), ("listen_metrics", "metrics")):
-        host, _, listened = str(settings.get(name, "")).rpartition(":")
-        if listened == str(getattr(before_ports, port)):  # it was derived from the client port
-            if name == "listen_links" and host == listen_host(old.client):
-                host = listen_host(place.client)
-            settings[name] = f"{host}:{getattr(after_ports, port)}"
+    own["client"], own["peer"] = place.client, place.peer
+    before, after = _addresses_by_listener(old), _addresses_by_listener(place)
+    for name in before.keys() & settings.keys():
+        settings[name] = _listen_address(str(settings[name]), before[name], after[name])
     replace_file(identity.certificate_path, file.certificate)
     write_text(directory / CONFIG_FILE, settings.as_string())
     with suppress(OSError):  # a system service may be restricted to its own directory
         back_up_keys(directory)
+
+
+def _addresses_by_listener(place: NodeAddresses) -> dict[str, str]:
+    """Returns where each listener is reached. Two of the ports derive from the client port."""
+    ports = node_ports({1: NodeAddresses(place.client, place.peer)})[1]
+    return {
+        "listen_client": place.client,
+        "listen_peer": place.peer,
+        "listen_links": f"{place.client.rpartition(':')[0]}:{ports.direct}",
+        "listen_metrics": f"{METRICS_HOST}:{ports.metrics}",
+    }
 
 
 def _listen_address(listen: str, before: str, after: str) -> str:

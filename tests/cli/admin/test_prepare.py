@@ -284,16 +284,26 @@ def test_two_founders_cannot_share_a_key(name: str) -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("host", ["a", "127.0.0.1", "localhost"])
-def test_listeners_follow_a_move(host: str) -> None:
+@pytest.mark.parametrize(
+    ("host", "before", "after"),
+    [
+        ("a", "0.0.0.0", "0.0.0.0"),
+        ("a", "a", "b"),
+        ("127.0.0.1", "127.0.0.1", "0.0.0.0"),
+        ("localhost", "127.0.0.1", "0.0.0.0"),
+    ],
+)
+def test_listeners_follow_a_move(host: str, before: str, after: str) -> None:
     run(f"prepare ledger --host {host}")
     run("node install ledger/node-1.zip node")
+    settings = Path("node/node.toml")
+    settings.write_text(settings.read_text().replace("0.0.0.0", before))
     identity, place = NodeIdentity.load(Path("node"), 1), NodeAddresses("b:7402", "b:7502")
     approved = Mock(certificate=identity.certificate_pem)
     move._install(approved, identity, NodeConfig.load(Path("node")), place)
     now = NodeConfig.load(Path("node"))
-    assert (now.listen_client, now.listen_peer) == ("0.0.0.0:7402", "0.0.0.0:7502")
-    assert (now.listen_links, now.listen_metrics) == ("0.0.0.0:7702", "127.0.0.1:7602")
+    assert (now.listen_client, now.listen_peer) == (f"{after}:7402", f"{after}:7502")
+    assert (now.listen_links, now.listen_metrics) == (f"{after}:7702", "127.0.0.1:7602")
 
 
 class Hosts(ExitStack):
