@@ -19,9 +19,10 @@ WINE := .build/wine
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 EXTENDED_PROGRAMS := $(REAL)/node/vercel.mjs $(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp \
-	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl $(REAL)/keycloak/.stamp
-REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/ollama/bin/ollama $(REAL)/chat.gguf $(REAL)/embed.gguf \
-	$(IDENTITY) $(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
+	$(REAL)/jupyter/.stamp $(REAL)/grpcurl/bin/grpcurl $(REAL)/keycloak/.stamp \
+	$(REAL)/ollama/bin/ollama
+REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(IDENTITY) \
+	$(if $(filter ci,$(SET)),,$(EXTENDED_PROGRAMS))
 OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp $(WINDOWS)/.stamp $(WINE)/.stamp
 
 # Lines for recipes. Each stops with advice if a program is missing.
