@@ -35,17 +35,6 @@ from tallystick_node.fatal_errors import ExitCode
 _ATTRIBUTE: Final = re.compile(r"^    (\w+): (.+(?:\n {8}.+)*)", re.MULTILINE)
 _SET_BY_LOADER: Final = frozenset({"directory", "file"})
 _BOUNDS: Final = {"gt": "above", "ge": "at least", "le": "at most"}
-# A gRPC client sees only the code, and the meanings of these codes do not imply their advice.
-_CODES_WITH_ADVICE: Final = """
-    BAD_POSSESSION ID_IN_FUTURE UNKNOWN_SIGNER TOO_LATE OVERLOADED NOT_LEADER UNAVAILABLE DUPLICATE
-    ID_CONFLICT EXPIRED UNKNOWN_KIND UNKNOWN_FLAGS REFERENCE_USED PRINCIPAL_MISMATCH
-    RECOVERY_PENDING CARD_NOT_FOUND CITED_NOT_FOUND QUOTE_NOT_FOUND MANDATE_EXCEEDED HOLD_ENDED
-    CAPTURE_LOWERED CAPTURE_EXCEEDS_HOLD VOUCHER_LOWERED CHANNEL_EXHAUSTED NOTICE_TOO_SHORT
-    HOLD_MODE PRICE_MISMATCH INSUFFICIENT_FUNDS FUNDS_HELD CLAIM_NOT_FOUND CITED_NOT_PRICED
-    CORRECTION_EXCEEDS CORRECTION_TOO_LATE DISPUTE_ANSWERED DISPUTE_LAPSED CITATIONS_FULL
-    GRANT_ENDED POSITIONS_MISMATCH MEMBER_FAILED NETTING_FULL HOLD_TAKEN USAGE_TOO_EARLY
-    USAGE_TOO_OLD NODE_STATE AMOUNT_OVERFLOW LIST_NOT_FOUND CREDIT_IN_USE
-"""
 
 
 class UndescribedError(Exception):
@@ -172,13 +161,13 @@ def _http_errors(errors: Mapping[tuple[int, str], str]) -> Iterator[str]:
 
 
 def _ledger_errors() -> Iterator[str]:
-    refusals = (code for code in Code if code is not Code.OK)
-    advice = {Code[name]: f" {Code[name].advice}" for name in _CODES_WITH_ADVICE.split()}
+    """The advice is part of the table, because a gRPC client sees only the code."""
     rows = [
-        (f"`{code.name}`", _exceptions(code), code.meaning + advice.get(code, ""))
-        for code in refusals
+        (f"`{code.name}`", _exceptions(code), code.meaning, code.advice)
+        for code in Code
+        if code is not Code.OK
     ]
-    return _table(("Code", "Exception and its bases", "Meaning"), rows)
+    return _table(("Code", "Exception and its bases", "Meaning", "What to do"), rows)
 
 
 def _exceptions(code: Code) -> str:
