@@ -53,6 +53,7 @@ class Customer:
     account: AccountId
     own_share: Decimal
     owner: Signer | None = None
+    grant: bytes | None = None
 
 
 class InterruptedShop(ShiftedShop):
@@ -113,6 +114,7 @@ class InterruptedShop(ShiftedShop):
         added = self._admin("customers", name=name, managed=True, **budget)
         account = AccountId(bytes.fromhex(added["account"]))
         ratio = Decimal({"on trial": "1", "with a subsidy": "0.25"}.get(kind, "0"))
+        customer = Customer(name, added["api_key"], account, 1 - ratio)
         with self.ledger("treasury") as treasury, self.ledger("shop") as seller:
             if kind == "on credit":
                 treasury.units.set_credit_limit("USD", account, USD)
@@ -121,8 +123,9 @@ class InterruptedShop(ShiftedShop):
             if ratio:
                 treasury.units.issue("USD", "gateway.USD", USD)
                 grantee = PrincipalId(bytes.fromhex(added["principal"]))
-                seller.grants.make("gateway.USD", grantee, USD, ends_in_s=14 * 86_400, ratio=ratio)
-        return Customer(name, added["api_key"], account, 1 - ratio)
+                terms = {"ends_in_s": 14 * 86_400, "ratio": ratio}
+                customer.grant = seller.grants.make("gateway.USD", grantee, USD, **terms).id
+        return customer
 
     def _add_mandated(self, name):
         key = SigningKey(os.urandom(32))

@@ -79,7 +79,7 @@ def give_mandates(layout, population):
 @pytest.fixture
 def small_ledger(tmp_path, monkeypatch):
     """A ledger on which the shop has used most of its quota, so that it is full before acme's."""
-    monkeypatch.setattr(processes, "GenesisParameters", lambda: with_quota(200))
+    monkeypatch.setattr(processes, "GenesisParameters", lambda **_: with_quota(200))
     with processes.ledger(tmp_path, 1), ts.Client.from_profile(tmp_path, valid_for_s=500) as client:
         shop = ts.Signer(processes.SHOP, processes.whose(tmp_path, "shop"))
         for _ in range(130):
