@@ -13,7 +13,7 @@ from unittest import mock
 import httpx
 from tests.accountant.ledger import DAY_S, USD, Profile, running_node
 from tests.accountant.market import PLENTY, Market
-from tests.accountant.model import MILLION, Accountant, Call, owner
+from tests.accountant.model import MILLION, Accountant, Call, owner, price
 from tests.apps.console.browsing import Visitor, steps
 from tests.apps.gateway.processes import TALLYSTICK, gateway
 from tests.cluster.shop_guide import model_server
@@ -173,7 +173,7 @@ class AccountedShop(Market):
         return self._chat(customer, self.rng.randrange(1, 30), max_tokens=30, model="gratis")
 
     def long_call(self, customer):
-        """Streams more than the client asked for, so that a hold without grants must grow."""
+        """Streams more than the client asked for, so that a hold without headroom must grow."""
         return self._chat(customer, self.rng.randrange(50, 90), max_tokens=20, stream=True)
 
     def _chat(self, customer, output, **options):
@@ -190,6 +190,8 @@ class AccountedShop(Market):
         call = Call(customer, SALES, body["model"], prices)
         self.books.advance_to(hold.timestamp_ns)
         self.books.reserve(call, hold.record.maximum)
+        # The gateway extends a hold that has become too small, and the grants add their ratio.
+        self.books.extend(call, max(call.maximum, price(usage, prices)))
         self.books.capture(call, charge["receipt"], usage)
         self.books.close(call)
         assert steps(charge["cost"]) == call.cost

@@ -329,7 +329,7 @@ def reconcile(market):
         "missing": sum(price(x.usage, x.prices) - x.charged + x.debt for x in calls),
     }
     same("totals", [(each, shown[each]) for each in expected], expected.items())
-    assert ran.exit_code == bool(expected["missing"]), ran
+    assert ran.exit_code == bool(expected["missing"] or not calls), ran  # an empty log fails
     assert not shown["counts"]["overpaid"], shown["calls"]
     commission = price({"routed": sum(each.paid for each in calls)}, {"routed": COMMISSION})
     assert int(shown["commission"]["accrued"]) == commission, "commission"
