@@ -220,13 +220,7 @@ def _invite_and_start(
     """Invites and starts a prepared node, and waits until it becomes a voter."""
     raft_id = address.raft_id
     if raft_id not in membership.known:
-        directory, place = (
-            larger.node_directory(raft_id),
-            NodeAddresses(address.client, address.peer),
-        )
-        _order(
-            layout, node_proposal(layout.ledger_id, raft_id, directory, place, NodeOperation.INVITE)
-        )
+        _invite(layout, address)
         _wait(layout, f"node {raft_id} is invited", lambda membership: raft_id in membership.known)
     _initialise(larger, raft_id)
     _save(layout, larger)
@@ -240,6 +234,12 @@ def _invite_and_start(
         own = ask_status(larger, address.client)
         on_copied(own.applied_index if own else 0, now.commit_index)
         time.sleep(POLL_S)
+
+
+def _invite(layout: ClusterLayout, address: NodeAddress) -> None:
+    raft_id, place = address.raft_id, NodeAddresses(address.client, address.peer)
+    directory = layout.node_directory(raft_id)
+    _order(layout, node_proposal(layout.ledger_id, raft_id, directory, place, NodeOperation.INVITE))
 
 
 def _finish(layout: ClusterLayout) -> None:

@@ -23,7 +23,7 @@ from tests.ageing.site import small_disks
 from tallystick import PrincipalType, Scope, errors
 from tallystick_cluster import manage, membership
 from tallystick_cluster.interrupts import interrupt_on_signals
-from tallystick_ledger.records import Key, KeyOperation, Node, NodeOperation, NodeRole
+from tallystick_ledger.records import Key, KeyOperation
 from tallystick_node.admin.key_backup import back_up_keys
 
 MARGIN_BYTES = 128 * 1_024
@@ -265,9 +265,8 @@ def a_lost_voter_is_recovered(stack: ExitStack) -> None:
 def a_quorum_removes_a_learner(stack: ExitStack) -> None:
     run = Run(stack, 3)
     run.run_as_usual()
-    larger, address = membership._prepare(run.ledger.layout, 4)
-    details = membership._invitation_details(larger, address)
-    membership._order(run.ledger.layout, Node(NodeOperation.INVITE, 4, NodeRole.VOTER, details))
+    _, address = membership._prepare(run.ledger.layout, 4)
+    membership._invite(run.ledger.layout, address)
     run.require_two_of_three_operators()
     run.pay_for_days(4)
     remove = _printed_command(run.fill_disks("node 4 is a learner"), "node remove")

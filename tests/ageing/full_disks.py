@@ -27,7 +27,6 @@ from tallystick import errors
 from tallystick_cluster import manage, membership
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_ledger import rules
-from tallystick_ledger.records import Node, NodeOperation, NodeRole
 from tallystick_loadtests.distance.proxy import DelayingProxy
 from tallystick_node.storage.disk_space import total_bytes
 
@@ -154,10 +153,8 @@ class Run:
         assert text in (self.ledger.layout.node_directory(1) / manage.LOG_FILE).read_text()
 
     def invite_a_node_that_never_starts(self) -> None:
-        layout = self.ledger.layout
-        larger, address = membership._prepare(layout, 4)
-        details = membership._invitation_details(larger, address)
-        membership._order(layout, Node(NodeOperation.INVITE, 4, NodeRole.VOTER, details))
+        _, address = membership._prepare(self.ledger.layout, 4)
+        membership._invite(self.ledger.layout, address)
 
     def require_receipt_from_a_slow_bucket(self, sequence: int) -> None:
         direct = os.environ["AWS_ENDPOINT_URL"].removeprefix("http://")

@@ -30,7 +30,7 @@ _VIEWERS = {
 _MONTHLY = ("/calls", "/calls.csv", "/invoice.csv", "/books.csv", "/revenue", "/earnings", "/usage")
 # These cards show the present, whatever the month.
 _OF_TODAY = re.compile(r"<h2>(Your servers|Token counts).*?</section>", re.DOTALL)
-_FIGURES = re.compile(r"<tr.*?</tr>|<dt>(?!Today|Balance).*?</dd>", re.DOTALL)
+_FIGURES = re.compile(r"<tr.*?</tr>|<dt>(?!Today|Balance|Commission collected).*?</dd>", re.DOTALL)
 
 
 class Pages:
