@@ -164,11 +164,14 @@ def leaves(value, path):
 
 
 def received(vendor):
-    return {
-        x
-        for call in vendor.calls
-        for x in (*leaves(call.body, "body"), *leaves(call.headers, "headers"))
-    }
+    """Each beta flag counts by itself, because a call's combination varies between sessions."""
+    found = set()
+    for call in vendor.calls:
+        headers = dict(call.headers)
+        flags = headers.pop("anthropic-beta", "").split(",")
+        found.update(leaves(call.body, "body"), leaves(headers, "headers"))
+        found.update(("headers.anthropic-beta", each) for each in flags)
+    return found
 
 
 def test_a_session_is_charged_exactly_and_can_spend_most_of_a_small_budget(shop, sale):
