@@ -108,8 +108,8 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
                 name = url.rpartition("/")[2]
                 period = f"&from={month_ago}" if name == "calls" else ""
                 for _ in range(100):
-                    page.goto(f"{url}?lang=en{period}")
-                    if not page.get_by_text("Catching up").count():
+                    will_reload = "refresh" in page.goto(f"{url}?lang=en{period}").headers
+                    if not (will_reload or page.get_by_text("Catching up").count()):
                         break
                 yield f"{role}-{name}", page
                 if page.get_by_role("link", name="By month").count():
