@@ -1,12 +1,15 @@
 """Observed usage is captured without `payee=`, if one of the client's signers is the payee."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 from tests.client.memory_network import in_memory
+from tests.client.outcomes import outage
 
 import tallystick as ts
 from tallystick.holding._default_payee import DefaultPayee
+from tallystick.holding._state import hold_state
 from tallystick_ledger.signing.keys import SigningKey
 
 pytestmark = in_memory
@@ -80,3 +83,36 @@ async def test_an_outage_that_hides_the_payee_is_reported(own, monkeypatch):
                 await hold.observe(5)
     await hold.end()
     assert own.earned == 5
+
+
+async def test_an_awaited_hold_is_captured_before_it_expires(own):
+    hold = await own.client.holds.reserve(*own.accounts, 1_000)
+    await hold.observe(5)
+    for _ in range(50):
+        own.cluster.clock.advance_s(1)
+        await asyncio.sleep(1)
+    assert own.earned == 5
+
+
+async def test_a_slow_lookup_of_the_payee_runs_once_and_does_not_track_a_closed_hold(own):
+    hold, lookups = await own.client.holds.reserve(*own.accounts, 1_000), []
+
+    async def find_payee():
+        lookups.append(hold.id)
+        return await asyncio.sleep(5, own.payer)
+
+    hold.paid_to(find_payee)
+    for amount in (4, 5):
+        await hold.observe(amount)
+    await hold.capture(5, final=True, signer=own.payer)
+    await asyncio.sleep(6)
+    assert lookups == [hold.id]
+    assert hold not in hold_state(own.client._connection).renewer._holds
+
+
+async def test_a_closed_hold_ends_without_its_payee(own):
+    hold = await own.client.holds.reserve(*own.accounts, 1_000)
+    hold.paid_to(AsyncMock(side_effect=outage()))
+    await hold.observe(5)
+    receipt = await hold.capture(5, final=True, signer=own.payer)
+    assert await hold.end() == receipt
