@@ -1,16 +1,17 @@
 """What a payer can spend, by its balance, limits, mandates and grants."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 from tests.apps.gateway.billing.worker import used
 from tests.client.fake_node import OPERATOR
 
-from tallystick import ConnectionFailed, LimitOf, LimitWindow
+from tallystick import ConnectionFailed, LimitExceeded, LimitOf, LimitTarget, LimitWindow
 from tallystick_gateway.billing.allowances import Allowances
 from tallystick_gateway.billing.grants import Funds, _Offer, read_grants
 from tallystick_gateway.billing.payer import UNLIMITED, Payee
-from tallystick_gateway.billing.spendable import read_allowance
+from tallystick_gateway.billing.spendable import Ceiling, SpendableAmount, read_allowance
 
 
 async def allowance(worker, payer):
@@ -44,6 +45,15 @@ async def test_only_a_payments_own_limits_bound_it(worker):
     assert (await allowance(worker, member)).after_holds == 10
     worker.before(client.limits, "of_key", ConnectionFailed("Down."))
     assert await allowance(worker, member) is None
+
+
+def test_a_refusal_names_the_exceeded_limit_or_else_the_lowest_bound():
+    balance, daily = "The available balance", "The rest of this API key's daily limit"
+    rests = {balance: 5, daily: 7, "The rest of this API key's limit": 9}
+    found = SpendableAmount(tuple(Ceiling(rest, rest, name) for name, rest in rests.items()))
+    for window, name in ((LimitWindow.DAY, daily), (LimitWindow.MONTH, balance), (None, balance)):
+        error = Mock(LimitExceeded, scope=LimitTarget.KEY, window=window, above=0)
+        assert found.refused_by(error) == (name, rests[name])
 
 
 async def test_a_mandate_pays_only_its_provider_up_to_its_rest(worker):

@@ -88,6 +88,24 @@ async def test_a_managed_customer_pays_its_own_part_when_it_can(story, worker, f
     assert bool(other.unsettled) == (left is None)
 
 
+async def test_nothing_is_waived_after_a_refused_payment(story, worker):
+    story.register()
+    await story.late_call("0.25", 10)
+    await story.set_balance(35)
+    worker.before(story.client.claims, "pay", lambda: story.set_balance(0))
+    await worker.claims.settle_all()
+    assert (story.balance, story.owed, len(worker.claims.unsettled)) == (0, 50, 1)
+
+
+async def test_a_grants_expiry_in_the_captures_record_is_no_payment(story, worker):
+    await story.grant("0.25")
+    hold, before = await worker.reserve(), story.balance
+    worker.pass_time(EXPIRED_S)
+    await hold.settle(USED)
+    await worker.finish_tasks()
+    assert (await worker.earned(), before - story.balance) == ((45, 0), 45)
+
+
 async def test_the_first_call_after_a_top_up_pays_the_claim(story, worker, monkeypatch):
     monkeypatch.setattr(limits, "REFUSAL_CACHE_S", 0)
     story.register()

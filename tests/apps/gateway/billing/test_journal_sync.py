@@ -38,6 +38,16 @@ async def test_only_new_lines_are_synced_and_a_failure_is_repeated(tmp_path, mon
     assert synced == [(path.stat().st_ino, False)] * 2
 
 
+async def test_a_closed_journal_is_not_synced(tmp_path, monkeypatch):
+    journal, synced = Journal(tmp_path / "journal"), []
+    journal.compact()
+    journal.add(HoldId(bytes(16)), OpenHold())
+    journal.close()
+    monkeypatch.setattr(hold_journal, "_sync_file", synced.append)
+    await journal.sync()
+    assert synced == []
+
+
 async def test_a_gateway_syncs_the_usage_of_its_calls(place, monkeypatch):
     synced = []
     monkeypatch.setattr(limits, "JOURNAL_SYNC_S", 0.01)

@@ -145,3 +145,11 @@ async def test_a_rate_card_applies_in_its_unit_once_it_is_effective(worker, monk
     assert (await cards.pricing("m")).maximum(1, 1) == 10
     for seconds, cost in ((99, 10), (101, 12)):
         assert (await cards.pricing_at("m", client.now_ns() + seconds * S)).maximum(1, 1) == cost
+
+
+async def test_a_reload_takes_a_removed_model_out_of_a_shared_quote(worker):
+    quotes = await worker.quotes(ROUTE, RoutePrices.of("other", PRICES))
+    shared = quotes.pricing(ROUTE, ANN).quote_hex
+    await quotes.load([ROUTE], frozenset())
+    alone = (await worker.quotes(ROUTE)).pricing(ROUTE, ANN).quote_hex
+    assert quotes.pricing(ROUTE, ANN).quote_hex == alone != shared

@@ -9,9 +9,17 @@ import pytest
 from tests.apps.gateway.billing.worker import used
 from tests.apps.gateway.conftest import PRICES
 
-from tallystick import AccessDenied, Code, ConnectionFailed, Overrun, TallystickError, UnknownKey
+from tallystick import (
+    AccessDenied,
+    CaptureSource,
+    Code,
+    ConnectionFailed,
+    Overrun,
+    TallystickError,
+    UnknownKey,
+)
 from tallystick_gateway import limits
-from tallystick_gateway.billing.hold_journal import OpenHold
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.billing.past_captures import PastCaptures, read_late_amount
 from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.billing.pricing import RoutePrices
@@ -157,6 +165,26 @@ async def test_a_hold_is_awaited_for_as_long_as_the_ledger_may_create_it(worker,
         await restart(worker)
         assert (await worker.earned(), worker.uncharged) == ((0, 0), [])
         assert not worker.ledger.state.holds[late.hold].is_open
+
+
+async def test_an_unverified_payment_whose_hold_has_ended_needs_no_record(worker):
+    payment = worker.payment()
+    await worker.client.submit(payment.envelope)
+    await worker.client.holds.release(payment.hold, signer=worker.own.signer)
+    worker.holds.journal.add(payment.hold, OpenHold(is_unverified=True))
+    records = len(worker.ledger.log)
+    await restart(worker)
+    assert (await worker.earned(), len(worker.ledger.log)) == ((0, 0), records)
+
+
+async def test_the_second_prompt_in_a_line_of_0_12_0_replaces_only_the_prompt(tmp_path):
+    hold, customer = "01" * 16, "02" * 16
+    (path := tmp_path / "journal").write_text(
+        f"tallystick-gateway-journal 3\nopen {hold} 0 \n"
+        f"used {hold} input=7,output=20 1 {customer} cache_read=5\n"
+    )
+    (entry,) = Journal(path).open_holds.values()
+    assert entry.used == used("cache_read=5,output=20", CaptureSource.GATEWAY_COUNTED)
 
 
 async def test_an_unverified_payment_cannot_release_the_hold_of_another_call(worker):

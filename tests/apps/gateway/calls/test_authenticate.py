@@ -179,6 +179,13 @@ async def test_lookups_are_limited_but_cached_keys_need_none(database, callers, 
     assert await callers("eve") == ["eve"]
 
 
+async def test_the_search_for_a_closed_customer_is_limited_too(cache, database, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_KEY_LOOKUPS", 0)
+    monkeypatch.setattr(database, "run", run := AsyncMock())
+    assert not await cache.is_of_closed_customer("00" * 32)
+    run.assert_not_called()
+
+
 async def test_a_key_shares_its_rate_limit_only_with_its_children(keys, database):
     keys.restrict("acme", Restrictions(rate_limit=2))
     counter = KeyRateLimits(database)

@@ -11,6 +11,7 @@ NOTHING, USAGE, JOURNALED = Billable
 CASES = {
     "a streamed response": (Outcome(COMPLETE, has_delivered=True), USAGE),
     "a JSON response": (Outcome(COMPLETE, is_json=True), USAGE),
+    "a response, whatever is known of its request": (Outcome(COMPLETE, was_sent=False), USAGE),
     "an empty response": (Outcome(COMPLETE, is_empty=True), NOTHING),
     "an unreachable server": (Outcome(FAILED, was_sent=False, is_empty=True), NOTHING),
     "a failure before any output": (Outcome(FAILED), NOTHING),
