@@ -10,7 +10,7 @@ from tests.apps.gateway.top_up.conftest import USD
 from tests.apps.gateway.top_up.stripe_events import ann, deliver, event
 from tests.client.memory_ledger import only_in_memory
 
-from tallystick_gateway.store import maintenance
+from tallystick_gateway.store import customers, maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK
 
@@ -57,6 +57,17 @@ async def test_other_payments_of_the_lost_period_hold_up_nothing(shop, bob, rest
     await shop.top_ups.credit("bank", "more", bob.team.id, 2 * USD)
     restore_database()
     assert await bob.after(bob.refund(600)) == (46, "", [])
+
+
+async def test_an_unmanaged_customer_is_paused_after_a_restore(shop, ann, bob, restore_database):
+    customer = customers.Customer(ann.hex(), shop.issuer.principal.hex(), "ann", is_managed=False)
+    restore_database()
+    with bob.shop.database.change() as change:
+        customers.create(change, customer, 0)
+    refund = event(ann, type="charge.refunded", amount=2_050, amount_refunded=1_025)
+    for each in (event(ann), refund):
+        assert await deliver(bob.shop, each) == (200, "credited")
+    assert customers.find(bob.shop.database, ann.hex()).state == "paused"
 
 
 async def test_the_win_of_a_forgotten_dispute_is_listed(bob, restore_database):
