@@ -59,14 +59,17 @@ async def test_other_payments_of_the_lost_period_hold_up_nothing(shop, bob, rest
     assert await bob.after(bob.refund(600)) == (46, "", [])
 
 
-async def test_an_unmanaged_customer_is_paused_after_a_restore(shop, ann, bob, restore_database):
+async def test_an_unmanaged_customers_own_transfer_is_no_forgotten_debit(
+    shop, ann, bob, restore_database
+):
     customer = customers.Customer(ann.hex(), shop.issuer.principal.hex(), "ann", is_managed=False)
     restore_database()
     with bob.shop.database.change() as change:
         customers.create(change, customer, 0)
+    assert await deliver(bob.shop, event(ann)) == (200, "credited")
+    await shop.client.payments.transfer(ann, shop.settings.top_up.account, USD, signer=shop.issuer)
     refund = event(ann, type="charge.refunded", amount=2_050, amount_refunded=1_025)
-    for each in (event(ann), refund):
-        assert await deliver(bob.shop, each) == (200, "credited")
+    assert await deliver(bob.shop, refund) == (200, "credited")
     assert customers.find(bob.shop.database, ann.hex()).state == "paused"
 
 
