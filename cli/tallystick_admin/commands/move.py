@@ -166,7 +166,8 @@ def _install(
     settings = tomlkit.parse(read_text(directory / CONFIG_FILE, error_type=InvalidArgument))
     own = settings.setdefault("nodes", {}).setdefault(str(config.raft_id), {})
     own["client"], own["peer"] = place.client, place.peer
-    before, after = _addresses_by_listener(old), _addresses_by_listener(place)
+    before = _addresses_by_listener(NodeAddresses(old.client, old.peer))
+    after = _addresses_by_listener(place)
     for name in before.keys() & settings.keys():
         settings[name] = _listen_address(str(settings[name]), before[name], after[name])
     replace_file(identity.certificate_path, file.certificate)
@@ -177,7 +178,7 @@ def _install(
 
 def _addresses_by_listener(place: NodeAddresses) -> dict[str, str]:
     """Returns where each listener is reached. Two of the ports derive from the client port."""
-    ports = node_ports({1: NodeAddresses(place.client, place.peer)})[1]
+    ports = node_ports({1: place})[1]
     return {
         "listen_client": place.client,
         "listen_peer": place.peer,
