@@ -21,7 +21,7 @@ from tests.ageing.ledger import Ledger
 from tests.ageing.site import small_disks
 
 from tallystick import PrincipalType, Scope, errors
-from tallystick_cluster import manage, membership
+from tallystick_cluster import manage
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_ledger.records import Key, KeyOperation
 from tallystick_node.admin.key_backup import back_up_keys
@@ -265,8 +265,7 @@ def a_lost_voter_is_recovered(stack: ExitStack) -> None:
 def a_quorum_removes_a_learner(stack: ExitStack) -> None:
     run = Run(stack, 3)
     run.run_as_usual()
-    _, address = membership._prepare(run.ledger.layout, 4)
-    membership._invite(run.ledger.layout, address)
+    run.ledger.invite_a_node_that_never_starts()
     run.require_two_of_three_operators()
     run.pay_for_days(4)
     remove = _printed_command(run.fill_disks("node 4 is a learner"), "node remove")

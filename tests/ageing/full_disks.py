@@ -24,7 +24,7 @@ from tests.operations.s3_server import BUCKET, s3_server
 from tests.released.programs import RELEASES, python_sources
 
 from tallystick import errors
-from tallystick_cluster import manage, membership
+from tallystick_cluster import manage
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_ledger import rules
 from tallystick_loadtests.distance.proxy import DelayingProxy
@@ -152,10 +152,6 @@ class Run:
         print(self.ledger.command("status -k operator.audit"))
         assert text in (self.ledger.layout.node_directory(1) / manage.LOG_FILE).read_text()
 
-    def invite_a_node_that_never_starts(self) -> None:
-        _, address = membership._prepare(self.ledger.layout, 4)
-        membership._invite(self.ledger.layout, address)
-
     def require_receipt_from_a_slow_bucket(self, sequence: int) -> None:
         direct = os.environ["AWS_ENDPOINT_URL"].removeprefix("http://")
         proxy = self.stack.enter_context(DelayingProxy())
@@ -226,7 +222,7 @@ def _outage_of_the_writer(run: Run, release: str) -> None:
 
 
 def _outage_by_a_learner(run: Run) -> None:
-    run.invite_a_node_that_never_starts()
+    run.ledger.invite_a_node_that_never_starts()
     print(f"With a learner, full after {run.pay_until_full()} hours")
     run.require_reason("tallystick node remove 4")
     run.ledger.command("node remove 4")

@@ -21,7 +21,7 @@ from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_admin.node_status import DIRECT
 from tallystick_cli import app
-from tallystick_cluster import manage
+from tallystick_cluster import manage, membership
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.signing import read_token
 from tallystick_node.clients.access import RULES
@@ -182,6 +182,10 @@ class Ledger:
                 sys.exit(
                     f"FAULT: node {node.raft_id} exited: {manage.log_tail(layout, node.raft_id)}"
                 )
+
+    def invite_a_node_that_never_starts(self) -> None:
+        _, address = membership._prepare(self.layout, 4)
+        membership._invite(self.layout, address)
 
     def restart(self) -> None:
         self.check_nodes()

@@ -164,7 +164,7 @@ def leaves(value, path):
 
 
 def received(vendor):
-    """Each beta flag counts by itself, because a call's combination varies between sessions."""
+    """Returns the fields and headers of all calls. Each beta flag is an entry of its own."""
     found = set()
     for call in vendor.calls:
         headers = dict(call.headers)

@@ -52,8 +52,9 @@ class SwarmClient:
 
     def _follow_changes(self) -> None:
         """Looks for new nodes and CAs in the background, so that no latency includes that time."""
-        if time.perf_counter() >= self._refreshed_s + _REFRESH_EVERY_S:
-            self._refreshed_s, self._refresh_began_s = math.inf, time.perf_counter()
+        now_s = time.perf_counter()
+        if not self._refreshing and now_s >= self._refreshed_s + _REFRESH_EVERY_S:
+            self._refresh_began_s = now_s
             self._refreshing.spawn(self._run_refresh)
 
     def _run_refresh(self) -> None:

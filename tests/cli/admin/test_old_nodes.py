@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600
 __all__ = ["run"]  # a fixture
 
 DECIDE = ("--decide", "--absent", 3, "--yes", "--json")
+DECIDE_AS_OPERATOR = (*DECIDE, "-k", "operator.key")
 
 
 def test_the_printed_commands_save_a_survivors_payments(nodes, run, tmp_path, monkeypatch):
@@ -36,13 +37,13 @@ def test_the_printed_commands_save_a_survivors_payments(nodes, run, tmp_path, mo
     nodes.kill(1, 2)
     assert "--quorum 1" in run("backup", backup, "-k", "auditor").err
 
-    plan = run("restore", backup, *DECIDE, "-k", "operator.key").json
+    plan = run("restore", backup, *DECIDE_AS_OPERATOR).json
     assert ([x["sequence"] for x in plan["missing"]], plan["plan"]["stage"]) == ([last], "creating")
     assert f"20 records, {end + 1} to {last}" in run("restore", backup).out
     copy, fetch = map(shlex.split, re.findall("`(.*?)`", plan["running_warnings"][-1]))
     subprocess.run(copy, check=True)
     assert run(*fetch[1:]).exit_code == 0
-    plan = run("restore", copy[-1], *DECIDE, "-k", "operator.key").json
+    plan = run("restore", copy[-1], *DECIDE_AS_OPERATOR).json
     assert (plan["last_sequence"], plan["missing"]) == (last, [])
 
     burn(nodes, 1, 2)
@@ -54,10 +55,7 @@ def test_the_printed_commands_save_a_survivors_payments(nodes, run, tmp_path, mo
         patch.setattr(SurvivingFiles, "commit", Mock(side_effect=PermissionError))
         assert "could not be recorded" in run("restore", backup, nodes.directory(2)).out
     assert run("restore", backup, nodes.directory(1)).exit_code == 0
-    assert (
-        "delete RESTORED_NODES in the copy"
-        in run("restore", backup, *DECIDE, "-k", "operator.key").out
-    )
+    assert "delete RESTORED_NODES in the copy" in run("restore", backup, *DECIDE_AS_OPERATOR).out
 
     nodes.stop(3)
     audited = run("audit", nodes.directory(3), "--restored", backup / "RESTORED")

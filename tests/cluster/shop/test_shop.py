@@ -39,7 +39,8 @@ def manage_in_console(guide, host, link, vendor):
     assert tile(seller.page("/codes"), "In the float") == "9,990.00 USD"
     form = {"model": guide.model, "before": "input=0.15,output=0.60", "input": "0.3"}
     wrong = seller.post("/own-prices", **form, output="1,200")
-    assert (wrong.status_code, 'value="1,200"' in wrong.text) == (400, True)
+    assert (wrong.status_code, "output: expected" in wrong.text) == (400, True)
+    assert 'value="1,200"' in wrong.text
     assert seller.post("/own-prices", **form, output="1.2", cache_read="0.1").status_code == 303
     assert seller.post("/own-prices", **form, output="9").status_code == 409
     eventually(lambda: guide.cost(host) == 2 * cost)
