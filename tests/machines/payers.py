@@ -24,7 +24,7 @@ class Payers:
 
     def __init__(self, ledger: Ledger) -> None:
         self.acknowledged: dict[int, int] = {}
-        self._payer, self._payee = ledger.client("acme", valid_for_s=300), ledger.client("shop")
+        self._payer, self._payee = ledger.client("acme", valid_for_s=SLOW_S), ledger.client("shop")
         self._amounts, self._is_stopping = itertools.count(1), threading.Event()
         self._calls, self._sent_at_s = [], {}
 
