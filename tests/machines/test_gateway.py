@@ -16,11 +16,11 @@ from tests.operations.network import ROUTER_ADDRESS, Network
 
 pytestmark = [pytest.mark.machines, pytest.mark.extended, pytest.mark.timeout(3_600)]
 
-# USD for a million tokens. Each prompt has 7 tokens, but the model says so only at the end. After a
-# cut, its three bytes are estimated as one token.
+# USD for a million tokens. Each prompt has 7 tokens, but the model says so only at the end, so the
+# prompt of a call that was cut is free.
 PRICES = "model,input,output\nm-small,1,2\n"
 TOKENS, DELIVERED_TOKENS, STREAM_COUNT = 20, 10, 4
-WHOLE_CALL, CUT_CALL = Decimal("0.000047"), Decimal("0.000021")
+WHOLE_CALL, CUT_CALL = Decimal("0.000047"), Decimal("0.000020")
 
 
 def install_gateway(ledger: Ledger, machine: Machine) -> str:
