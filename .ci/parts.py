@@ -31,6 +31,7 @@ OTHER_FOLDERS: Final = " ".join(f"--ignore=tests/{each}" for each in LARGE_FOLDE
 LONG_MACHINE_TESTS: Final = {
     "power-cuts-in-changes": "tests/machines/test_membership.py",
     "power-cuts-in-deletion": "tests/machines/test_deletion.py",
+    "power-cuts-in-streams": "tests/machines/test_gateway.py",
     "arm": "tests/machines/test_arm.py",
 }
 OTHER_MACHINE_TESTS: Final = " ".join(f"--ignore={each}" for each in LONG_MACHINE_TESTS.values())
