@@ -14,6 +14,12 @@ from decimal import Decimal
 import aiohttp
 
 TOKEN_S = 0.05  # the model server's time for each token
+_BUSY_CODES = ("gateway_overloaded", "payments_unavailable", "database_unavailable")
+
+
+def is_busy(error: Exception) -> bool:
+    """Returns whether a call failed because the gateway's machine was too slow for its timeouts."""
+    return any(code in repr(error) for code in _BUSY_CODES)
 
 
 @dataclass

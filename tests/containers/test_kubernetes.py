@@ -9,10 +9,11 @@ from tests.apps.gateway import postgresql
 from tests.apps.gateway.fake_model import FakeModel
 from tests.cluster.nodes import until_async
 from tests.containers import kubelet
-from tests.containers.callers import TOKEN_S, Callers
+from tests.containers.callers import TOKEN_S, Callers, is_busy
 from tests.containers.cluster import Cluster, running
 from tests.containers.image import mounted
 from tests.containers.workstation import GUIDE
+from tests.machines.machine import LONG_TICKS
 from tests.manual import prompted_commands, section
 from tests.operations.model_server import model_server
 from tests.operations.network import ROUTER_ADDRESS
@@ -29,7 +30,6 @@ MONEY = [
 ]
 # Longer than the pause before SIGTERM and the default `stop_after_s` together.
 LONG_CALL_S = 36
-BUSY_CODES = ("gateway_overloaded", "payments_unavailable", "database_unavailable")
 
 
 @pytest.fixture
@@ -192,7 +192,8 @@ async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
     ):
         async with model_server(FakeModel(tokens=4_000, pause_s=token_s)) as model:
             cluster.add_namespace("shop")
-            await cluster.type("shop", *THREE_NODES)
+            settings = f"kubectl create secret generic node --from-literal={LONG_TICKS}"
+            await cluster.type("shop", settings, *THREE_NODES)
             callers = await open_shop(cluster, "shop", GATEWAYS, database.create_database())
             before = {each["metadata"]["uid"] for each in cluster.items("/api/v1/pods")}
             callers.token_s = token_s
@@ -200,8 +201,7 @@ async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
                 finished = (f"kubectl rollout status statefulset/{x}" for x in ("node", "gateway"))
                 await cluster.type("shop", *RESTART, *finished)
         print(f"{len(callers.costs)} calls were paid, and {len(callers.failures)} failed.")
-        failures = {repr(error) for _, error in callers.failures}
-        assert not {each for each in failures if not any(code in each for code in BUSY_CODES)}
+        assert not {repr(error) for _, error in callers.failures if not is_busy(error)}
         assert len(callers.costs) == len(model.asked) > 5
         await check_balance(cluster, "shop", callers)
         after = cluster.items("/api/v1/pods")

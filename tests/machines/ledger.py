@@ -44,13 +44,13 @@ class Ledger(ExitStack):
         self._network, self._image = network, image
         self._node_variables: tuple[str, ...] = ()
 
-    def new_machine(self) -> Machine:
-        return self.enter_context(Machine(self._network, self._image, self.directory))
+    def new_machine(self, cores: int = 1) -> Machine:
+        return self.enter_context(Machine(self._network, self._image, self.directory, cores))
 
-    def start(self, *node_variables: str) -> None:
+    def start(self, *node_variables: str, cores: tuple[int, int, int] = (1, 1, 1)) -> None:
         """Starts three nodes with these `NAME=VALUE` settings, and funds `acme`."""
         self._node_variables = node_variables
-        self.machines = {raft_id: self.new_machine() for raft_id in (1, 2, 3)}
+        self.machines = dict(enumerate(map(self.new_machine, cores), 1))
         boot(*self.machines.values())
         self.command("prepare ledger", *(f"--host={x.address}" for x in self.machines.values()))
         on_each(self.machines.values(), self._install_bundle)

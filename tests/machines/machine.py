@@ -19,6 +19,8 @@ from tests.machines.image import Image
 from tests.operations.network import ROUTER, Network, program, run
 
 SLOW_S = 600  # only for what hangs
+# For nodes that share a machine with a gateway. An idle node then needs a third less of it.
+LONG_TICKS = "TALLYSTICK_RAFT__TICK_MS=250"
 _EMULATORS = {
     "amd64": ("qemu-system-x86_64", "-cpu", "Westmere"),
     # Its clock advances 1 ns for each instruction, or the demo would exceed its own timeouts.

@@ -8,9 +8,9 @@ import aiohttp
 import pytest
 from tests.apps.gateway.fake_model import FakeModel
 from tests.cluster.nodes import until
-from tests.containers.callers import Callers
+from tests.containers.callers import Callers, is_busy
 from tests.machines.ledger import Ledger, manual_commands
-from tests.machines.machine import SLOW_S, Machine, boot, cut_power
+from tests.machines.machine import LONG_TICKS, SLOW_S, Machine, boot, cut_power
 from tests.operations.model_server import model_server
 from tests.operations.network import ROUTER_ADDRESS, Network
 
@@ -65,8 +65,15 @@ class Shop:
         await asyncio.to_thread(until, condition, what, SLOW_S, 1)
 
     async def call(self) -> Decimal:
-        async with aiohttp.ClientSession() as http:
-            return await self.callers.stream(http, TOKENS)
+        """Repeats a call that a stalled machine refuses. Such a call must cost nothing."""
+        async with aiohttp.ClientSession() as http, asyncio.timeout(SLOW_S):
+            while True:
+                try:
+                    return await self.callers.stream(http, TOKENS)
+                except AssertionError as error:
+                    if not is_busy(error):
+                        raise
+                await asyncio.sleep(10)
 
     async def start_streams(self) -> list[asyncio.Task]:
         """Returns calls that wait for the model after `DELIVERED_TOKENS`."""
@@ -113,7 +120,7 @@ async def shut_down_during_streams(shop: Shop) -> None:
 
 async def test_streams_are_charged_after_a_power_cut_and_before_a_shutdown(ledger, network):
     async with model_server(FakeModel(tokens=TOKENS, stops_at=DELIVERED_TOKENS)) as model:
-        await asyncio.to_thread(ledger.start)
+        await asyncio.to_thread(ledger.start, LONG_TICKS, cores=(2, 1, 1))
         shop = await asyncio.to_thread(Shop, ledger, network, model)
         await shop.wait(shop.is_ready, "the gateway")
         model.goes_on.set()
