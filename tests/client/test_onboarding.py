@@ -20,6 +20,7 @@ from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry, load_book
 from tallystick.texts.id_resolution import NamedIds
+from tallystick.texts.text_files import write_text
 from tallystick_ledger.records import LimitWindow
 
 
@@ -84,7 +85,7 @@ async def test_concurrent_names_share_writes_and_keep_those_of_others(tmp_path, 
 
     def write(path, text):
         threads.append(threading.current_thread())
-        path.write_text(text)
+        write_text(path, text)
 
     monkeypatch.setattr("tallystick.texts.address_book.write_text", write)
     names = [*(f"c{number}" for number in range(200)), "c0", "taken"]
@@ -93,7 +94,8 @@ async def test_concurrent_names_share_writes_and_keep_those_of_others(tmp_path, 
         for n, name in enumerate(names)
     ]
     results = await asyncio.gather(*calls, return_exceptions=True)
-    assert [type(each) for each in results[199:]] == [type(None), *[errors.InvalidArgument] * 2]
+    assert results[:200] == [None] * 200
+    assert [type(each) for each in results[200:]] == [errors.InvalidArgument] * 2
     saved = load_book(tmp_path)
     assert saved.principals == {"taken": b"t" * 16} | {f"c{n}": bytes([n]) * 16 for n in range(200)}
     assert saved.accounts == {f"c{n}": AccountEntry(bytes([n + 1]) * 16) for n in range(200)}
