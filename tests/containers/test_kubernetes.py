@@ -183,7 +183,8 @@ async def test_providers_run_a_node_each_and_a_gateway_on_sqlite_pauses(cluster,
 async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
     """The emulated machine stalls for longer than the gateway's timeouts, so it may refuse calls.
 
-    But each call that reaches the model must finish, and be charged once.
+    Its readiness probe fails for the same reason, and a Service without a ready gateway refuses
+    connections. But each call that reaches the model must finish, and be charged once.
     """
     token_s = 2
     with (
@@ -201,7 +202,8 @@ async def test_a_real_kubelet_runs_the_pods_and_their_rollout(tmp_path):
                 finished = (f"kubectl rollout status statefulset/{x}" for x in ("node", "gateway"))
                 await cluster.type("shop", *RESTART, *finished)
         print(f"{len(callers.costs)} calls were paid, and {len(callers.failures)} failed.")
-        assert not {repr(error) for _, error in callers.failures if not is_busy(error)}
+        sent = [x for _, x in callers.failures if not isinstance(x, aiohttp.ClientConnectorError)]
+        assert not {repr(error) for error in sent if not is_busy(error)}
         assert len(callers.costs) == len(model.asked) > 5
         await check_balance(cluster, "shop", callers)
         after = cluster.items("/api/v1/pods")
