@@ -12,7 +12,7 @@ from tallystick_gateway.billing.ledger_health import LedgerHealth
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
-PROBES = 3  # Kubernetes removes a pod from its Service after so many failures in a row
+PROBES = 3  # three failures in a row remove a pod from its Kubernetes Service
 
 
 @pytest.mark.parametrize("is_leader", [False, True], ids=["follower", "leader"])
