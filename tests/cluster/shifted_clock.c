@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
+#include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -40,6 +41,14 @@ time_t time(time_t *result) {
     struct timespec now;
     clock_gettime(CLOCK_REALTIME, &now);
     return result ? (*result = now.tv_sec) : now.tv_sec;
+}
+
+/* RocksDB's timer takes its deadlines from this function. Unshifted, they would always be due. */
+int gettimeofday(struct timeval *result, void *zone) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    *result = (struct timeval){now.tv_sec, now.tv_nsec / 1000};
+    return 0;
 }
 
 /* The kernel needs deadlines in its own time. One on the monotonic clock is far below 10^9. */
