@@ -24,6 +24,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_cluster.manage import kill_node
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.store.directory import journal_path
+from tallystick_gateway.store.provider_records import read_cards
 from tallystick_node.peers.identity import INCARNATION_FILE
 
 USD = 10**9
@@ -225,11 +226,20 @@ class InterruptedShop(ShiftedShop):
             self.start_model(port)
 
     def raise_banded_price(self):
-        """Returns once the gateway has published the new card."""
+        """Returns once the gateway has published the new card, and has read it back.
+
+        The ledger has the card earlier. A jump of the clock at that time would skip the notice
+        period, in which a gateway learns of a card.
+        """
         old = f'output_above_8000 = "{self.banded_price}"'
         self.banded_price += 1
-        with self.ledger("shop") as seller:
-            before = {each.card for each in seller.cards(owner="shop")}
-            new = f'output_above_8000 = "{self.banded_price}"'
+        new = f'output_above_8000 = "{self.banded_price}"'
+        with self.ledger("shop") as seller, self.database() as database:
+            account = seller.accounts.get("gateway.USD").account.hex()
+
+            def stored_cards():
+                return set(read_cards(database, account)[0])
+
+            before = stored_cards()
             write_text(self._settings, self._settings.read_text().replace(old, new))
-            eventually(lambda: {each.card for each in seller.cards(owner="shop")} - before)
+            eventually(lambda: stored_cards() - before)

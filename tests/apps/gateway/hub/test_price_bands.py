@@ -16,6 +16,7 @@ from tallystick.resources.cards import WITHDRAWAL_NAMES
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, limits
 from tallystick_gateway.billing.pricing import card_marker
 from tallystick_gateway.customers.discounts import read_discount
+from tallystick_gateway.hub.card_sync import CardSync
 from tallystick_gateway.hub.terms import Terms
 from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.problems.seller_problems import ProblemKind
@@ -140,6 +141,19 @@ async def test_the_previous_card_sells_until_there_is_room(
                 await seller.wait(limits.CARD_READ_S)
         async with cured(place.directory, ProblemKind.PRICES_PENDING):
             await seller.wait()
+        assert await cost(seller, messages=LONG) == 513
+
+
+@pytest.mark.extended
+async def test_a_worker_that_misses_a_card_refuses_until_its_next_read(seller, monkeypatch):
+    async with seller.run(a=BANDED):
+        await seller.wait()
+        with monkeypatch.context() as patch:
+            patch.setattr(CardSync, "_use_cards", lambda *_: None)
+            await seller.change(a=BANDED | {"input_above_100": "5000"})
+            await seller.wait()
+            assert await cost(seller, messages=LONG) == "no_price"
+        await seller.wait(limits.CARD_READ_S)
         assert await cost(seller, messages=LONG) == 513
 
 
