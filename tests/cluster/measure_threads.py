@@ -34,7 +34,9 @@ from tallystick_node.limits import ARCHIVE_POLL_S
 
 PROFILES = Profile.MANDATES, Profile.METERED, Profile.UNBATCHED
 SAFETY_FACTOR = 2
-IDLE_SHARE = 0.05  # of a core
+SAMPLE_S = 2
+# Processor time in a sample. Even an idle writer verifies up to 16 MiB of log in each round.
+MAX_IDLE_USE_S = 0.5
 HEADER = "Part", "Profile", "Process, µs", "Busiest thread, µs", "Limit", "Plan with"
 
 
@@ -57,9 +59,9 @@ def wait_until_idle(processes, idle_s):
     """Returns once no process has been busy for `idle_s`."""
     used_s, busy_at = [*map(cpu_seconds, processes)], time.monotonic()
     while time.monotonic() < busy_at + idle_s:
-        time.sleep(1)
+        time.sleep(SAMPLE_S)
         before_s, used_s = used_s, [*map(cpu_seconds, processes)]
-        if any(now - before > IDLE_SHARE for now, before in zip(used_s, before_s, strict=True)):
+        if any(now - then > MAX_IDLE_USE_S for now, then in zip(used_s, before_s, strict=True)):
             busy_at = time.monotonic()
 
 
